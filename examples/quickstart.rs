@@ -147,16 +147,15 @@ fn native(dir: &Path) -> Result<()> {
 /// Shows that records are bound to their position even without the store's checks.
 fn moved(keyring: &Keyring) -> Result<()> {
     let (log, term) = (keyring.keyspace("records")?.log(), Era::term(1));
-    let mut seventh = SecretBytes::from([&[0; RECORD_OVERHEAD], PAYLOAD.as_bytes()].concat());
-    let mut eighth = SecretBytes::from(seventh.expose());
-    log.seal_in_place(LogId::new(7, term), term, seventh.expose_mut())?.durable();
-    log.seal_in_place(LogId::new(8, term), term, eighth.expose_mut())?.durable();
-    let moved = log.open_in_place(LogId::new(9, term), term, seventh.expose_mut());
+    let seal = |index| log.seal(LogId::new(index, term), term, PAYLOAD.as_bytes());
+    // No sweep runs here, so the guards are not needed.
+    let ((seventh, _), (eighth, _)) = (seal(7)?, seal(8)?);
+    let moved = log.open(LogId::new(9, term), term, &seventh);
     fact!(matches!(moved, Err(Error::Unauthentic)), "a record moved to another index is refused");
-    let replaced = log.open_in_place(LogId::new(7, term), term, eighth.expose_mut());
+    let replaced = log.open(LogId::new(7, term), term, &eighth);
     fact!(matches!(replaced, Err(Error::Unauthentic)), "a record swapped for another is refused");
-    let opened = log.open_in_place(LogId::new(7, term), term, seventh.expose_mut())?;
-    fact!(*opened == *PAYLOAD.as_bytes(), "the record opens at its own index");
+    let opened = log.open(LogId::new(7, term), term, &seventh)?;
+    fact!(opened.expose() == PAYLOAD.as_bytes(), "the record opens at its own index");
     drop(log);
     fact!(keyring.forget("records")?, "the unused keyspace is removed");
     Ok(())

@@ -38,6 +38,7 @@ pub use recovery::{RecoveryCard, RecoveryKey, RecoveryShare};
 pub use saved::MAX_SAVED;
 #[cfg(feature = "swarm")]
 pub(crate) use saved::plain;
+pub(crate) use saved::read_all;
 pub use unlock::UnlockKey;
 
 pub use crate::crypto::argon2id::Costs;

@@ -43,29 +43,16 @@
 //! name of a file, because other users can read a process's arguments:
 //!
 //! ```
-//! use std::io::{ErrorKind, Read};
+//! use std::fs::File;
 //! use std::sync::Arc;
 //!
 //! use nodeseal::UnlockKey;
-//! use nodeseal::secret::SecretBytes;
-//!
-//! fn read_key(path: &str) -> std::io::Result<Arc<UnlockKey>> {
-//!     // A fixed buffer: with a pipe, `fs::read` would grow its vector, and leave copies behind.
-//!     let (mut file, mut saved, mut len) = (std::fs::File::open(path)?, SecretBytes::new(), 0);
-//!     saved.resize(64 << 10);
-//!     while len < saved.len() {
-//!         match file.read(&mut saved.expose_mut()[len..])? {
-//!             0 => return Ok(Arc::new(UnlockKey::from_saved(&saved.expose()[..len])?)),
-//!             more => len += more,
-//!         }
-//!     }
-//!     Err(ErrorKind::FileTooLarge.into())
-//! }
 //!
 //! # let (file, saved) = (tempfile::NamedTempFile::new()?, UnlockKey::generate()?);
 //! # std::fs::write(&file, saved.to_text())?;
 //! # let arguments = ["node", "--unlock-key-file", file.path().to_str().unwrap()];
-//! let option = clap::Arg::new("key").long("unlock-key-file").value_parser(read_key);
+//! let read = |path: &str| std::io::Result::Ok(Arc::new(UnlockKey::read_saved(File::open(path)?)?));
+//! let option = clap::Arg::new("key").long("unlock-key-file").value_parser(read);
 //! let matches = clap::Command::new("node").arg(option).try_get_matches_from(arguments)?;
 //! let key: Option<&Arc<UnlockKey>> = matches.get_one("key");
 //! # assert!(key.unwrap().ct_eq(&saved));

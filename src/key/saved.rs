@@ -1,6 +1,8 @@
 //! The lenient reader for keys, shares and cards in files as people save them. It finds the text, and leaves the
 //! verdict to the strict parsers.
 
+use std::io::{ErrorKind, Read};
+
 use base64ct::{Base64Unpadded, Encoding};
 use subtle::ConstantTimeEq;
 
@@ -51,6 +53,32 @@ impl UnlockKey {
     pub fn from_saved(bytes: &[u8]) -> Result<Self> {
         only(read(bytes, &UNLOCK, Self::from_text)?)
     }
+
+    /// Reads a file or a pipe to its end, and finds the key in it like [`UnlockKey::from_saved`].
+    ///
+    /// # Errors
+    ///
+    /// Fails like that call, or with [`Error::Stream`] if `reader` fails. It stops reading after [`MAX_SAVED`] bytes.
+    ///
+    /// # Security
+    ///
+    /// It leaves no copy of the key. A reader with a buffer keeps one, so pass a `File`, and neither a `BufReader` nor
+    /// `Stdin`. On Unix, the file `/dev/stdin` is the standard input without a buffer.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use nodeseal::UnlockKey;
+    ///
+    /// # let (path, saved) = (tempfile::NamedTempFile::new()?, UnlockKey::generate()?);
+    /// # std::fs::write(&path, saved.to_text())?;
+    /// let key = UnlockKey::read_saved(std::fs::File::open(&path)?)?;
+    /// # assert!(key.ct_eq(&saved));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn read_saved(reader: impl Read) -> Result<Self> {
+        Self::from_saved(read_all(reader)?.expose())
+    }
 }
 
 impl RecoveryKey {
@@ -72,6 +100,15 @@ impl RecoveryKey {
     /// ```
     pub fn from_saved(bytes: &[u8]) -> Result<Self> {
         only(read(bytes, &RECOVERY, Self::from_text)?)
+    }
+
+    /// Reads the key from a file or a pipe, like [`UnlockKey::read_saved`], which has an example.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`RecoveryKey::from_saved`], or with [`Error::Stream`] if `reader` fails.
+    pub fn read_saved(reader: impl Read) -> Result<Self> {
+        Self::from_saved(read_all(reader)?.expose())
     }
 }
 
@@ -147,6 +184,22 @@ impl RecoveryCard {
             _ => Self::from_bytes(card.expose()),
         }
     }
+}
+
+/// Reads up to one byte too many. The buffer is fixed, because a vector that grows leaves copies behind.
+pub(crate) fn read_all(mut reader: impl Read) -> Result<SecretBytes> {
+    let (mut bytes, mut len) = (SecretBytes::new(), 0);
+    bytes.resize(MAX_SAVED + 1);
+    while let Some(rest @ [_, ..]) = bytes.expose_mut().get_mut(len..) {
+        match reader.read(rest) {
+            Ok(0) => break,
+            Ok(more) => len += more.min(rest.len()),
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) => return Err(Error::Stream(error)),
+        }
+    }
+    bytes.resize(len);
+    Ok(bytes)
 }
 
 /// Returns the plain text of a file that is neither too long nor empty.

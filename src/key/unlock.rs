@@ -36,6 +36,26 @@ const BODY_LEN: usize = 43;
 /// ```
 pub struct UnlockKey(SecretKey);
 
+impl SecretKey {
+    /// Returns a new random key.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use nodeseal::secret::SecretKey;
+    ///
+    /// assert!(!SecretKey::generate()?.ct_eq(&SecretKey::generate()?));
+    /// # Ok::<(), nodeseal::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Error::Random`] if the system's generator fails.
+    pub fn generate() -> Result<Self> {
+        random::key()
+    }
+}
+
 impl UnlockKey {
     /// Returns a new random key.
     ///

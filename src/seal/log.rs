@@ -2,8 +2,10 @@
 
 use core::fmt;
 
+use zeroize::Zeroizing;
+
 use super::log_id::{Era, LogId, Rising};
-use super::record::{self, Eras};
+use super::record::{self, Eras, RECORD_OVERHEAD};
 use super::{InFlight, RECORD, key, named};
 use crate::crypto::random;
 use crate::crypto::secretbox::{self, Subkey};
@@ -11,7 +13,7 @@ use crate::error::{Error, Result};
 use crate::key::DekId;
 use crate::keyring::{Keyspace, LiveDek};
 use crate::length::wide;
-use crate::secret::KEY_LEN;
+use crate::secret::{KEY_LEN, SecretBytes};
 
 /// Seals and opens the records of a keyspace's log.
 ///
@@ -59,7 +61,50 @@ impl Keyspace {
 }
 
 impl Log {
-    /// Seals one record in place. Its plaintext is stored in `record` after [`RECORD_OVERHEAD`](super::RECORD_OVERHEAD)
+    /// Seals a copy of `plaintext` as the record `id`. `prev` is the era of the previous entry.
+    ///
+    /// Returns the bytes to store, and the guard that keeps their DEK. **Keep the guard until the bytes are durable.**
+    /// `log.seal(..)?.0` drops it at once, and a sweep before your commit would destroy the record's DEK.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::{Identity, Keyring, Protector, UnlockKey};
+    /// use nodeseal::seal::{Era, LogId};
+    ///
+    /// # let dir = tempfile::tempdir()?;
+    /// # let protector = Protector::unlock_key(&UnlockKey::generate()?);
+    /// # let keyring = Keyring::create(dir.path(), &Identity::new("prod", "m1")?, protector, &[])?;
+    /// let (log, id) = (keyring.keyspace("raft")?.log(), LogId::new(1, Era::term(1)));
+    /// let (record, guard) = log.seal(id, LogId::START.era, b"hello")?;
+    /// guard.durable(); // once `record` is on disk
+    /// assert_eq!(log.open(id, LogId::START.era, &record)?.expose(), b"hello");
+    /// # Ok::<(), nodeseal::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Log::seal_batch`].
+    pub fn seal(&self, id: LogId, prev: Era, plaintext: &[u8]) -> Result<(Vec<u8>, InFlight)> {
+        let mut record = Zeroizing::new([&[0; RECORD_OVERHEAD], plaintext].concat());
+        let guard = self.seal_in_place(id, prev, &mut record)?;
+        Ok((core::mem::take(&mut record), guard))
+    }
+
+    /// Opens a copy of a record, and returns its plaintext. [`Log::seal`] has an example.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Log::open_in_place`].
+    pub fn open(&self, id: LogId, prev: Era, record: &[u8]) -> Result<SecretBytes> {
+        let mut copy = SecretBytes::from(record);
+        let len = self.open_in_place(id, prev, copy.expose_mut())?.len();
+        copy.expose_mut().copy_within(RECORD_OVERHEAD.., 0);
+        copy.resize(len);
+        Ok(copy)
+    }
+
+    /// Seals one record in place. Its plaintext is stored in `record` after [`RECORD_OVERHEAD`]
     /// bytes of room; `prev` is the era of the previous entry.
     ///
     /// # Errors
@@ -154,7 +199,7 @@ impl Log {
     }
 
     /// Opens records in place, each as [`Log::open_in_place`] does; the plaintext is then stored after
-    /// [`RECORD_OVERHEAD`](super::RECORD_OVERHEAD) bytes. `after` is the entry that comes before the first. Nothing is
+    /// [`RECORD_OVERHEAD`] bytes. `after` is the entry that comes before the first. Nothing is
     /// allocated.
     ///
     /// This is fastest for records that were sealed together and are in their original order.

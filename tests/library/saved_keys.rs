@@ -1,5 +1,7 @@
 //! Keys, shares, cards and passphrases as people save and type them.
 
+use std::io::{self, Read};
+
 use base64ct::{Base64, Encoding};
 use nodeseal::key::{MAX_SAVED, RecoveryCard, RecoveryShare};
 use nodeseal::secret::{SecretBytes, SecretKey};
@@ -157,4 +159,33 @@ fn a_passphrase_opens_in_either_normal_form() {
         assert!(matches!(failed.error, Error::WrongKey));
         assert!(failed.locked.unlock(&passphrase(typed)).is_ok(), "{set:?}, {typed:?}");
     }
+}
+
+/// A pipe that gives one byte at a time, and is interrupted before each.
+struct Trickle<R>(R, bool);
+
+impl<R: Read> Read for Trickle<R> {
+    fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
+        self.1 = !self.1;
+        if self.1 { Err(io::ErrorKind::Interrupted.into()) } else { self.0.read(&mut to[..1]) }
+    }
+}
+
+#[test]
+fn a_reader_is_read_to_its_end_or_to_the_limit() {
+    let full = format!("{:1$}", unlock(7), MAX_SAVED - 1) + "\n";
+    let read = UnlockKey::read_saved(Trickle(full.as_bytes(), false)).unwrap();
+    assert_eq!(*read.to_text(), unlock(7));
+    let text = recovery().to_text();
+    assert_eq!(RecoveryKey::read_saved(text.as_bytes()).unwrap().to_text(), text);
+    let endless = UnlockKey::read_saved(full.as_bytes().chain(io::repeat(b' ')));
+    assert!(matches!(endless, Err(Error::Saved(SavedFault::TooLong))));
+}
+
+#[cfg(unix)]
+#[test]
+fn a_reader_that_fails_gives_no_key() {
+    let directory = std::fs::File::open("/").unwrap();
+    let failed = UnlockKey::read_saved(unlock(7).as_bytes().chain(directory));
+    assert!(matches!(failed, Err(Error::Stream(_))));
 }

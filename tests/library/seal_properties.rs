@@ -27,6 +27,18 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
+    fn the_calls_that_copy_agree_with_those_in_place(plain in vec(any::<u8>(), 0..300)) {
+        let (log, id, prev) = (RAFT.log(), LogId::new(7, Era::term(2)), Era::term(1));
+        let (mut record, guard) = log.seal(id, prev, &plain)?;
+        prop_assert_eq!(guard.dek(), nodeseal::seal::Log::dek_of(&record)?);
+        prop_assert!(matches!(log.open(id, id.era, &record), Err(Error::Unauthentic)));
+        prop_assert!(log.open(id, prev, &record[..RECORD_OVERHEAD - 1]).is_err());
+        let opened = log.open(id, prev, &record)?;
+        prop_assert_eq!(opened.expose(), &plain);
+        prop_assert_eq!(&*log.open_in_place(id, prev, &mut record)?, &plain);
+    }
+
+    #[test]
     fn a_batch_opens_record_by_record(start in 0..1000_u64, era in 0..3_u64, entries in entries()) {
         let log = RAFT.log();
         let after = LogId::new(start, Era::term(era));

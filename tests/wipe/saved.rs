@@ -59,6 +59,7 @@ fn an_unlock_key_as_people_save_it() {
     let raw = b"%3%: an unlock key, 32 bytes %3%";
     let text = format!("SWMKEY-1-{}", Base64::encode_string(raw).trim_end_matches('='));
     leaves_no_copy(&text, raw, |file| UnlockKey::from_saved(file).is_ok());
+    leaves_no_copy(&text, raw, |file| UnlockKey::read_saved(file).is_ok());
     let other = UnlockKey::generate().unwrap().to_text();
     for file in encodings(&format!("\u{feff}{text}\n{}\n", *other)) {
         let secrets: [(&str, &[u8]); 2] =

@@ -165,9 +165,7 @@ impl RaftLog {
     }
 
     fn open_record(&self, id: LogId, prev: u64, record: &[u8]) -> Result<SecretBytes> {
-        let mut record = SecretBytes::from(record);
-        let entry = self.keyspace.log().open_in_place(id, Era::term(prev), record.expose_mut())?;
-        Ok(SecretBytes::from(&*entry))
+        Ok(self.keyspace.log().open(id, Era::term(prev), record)?)
     }
 
     fn open_snapshot(&self) -> Result<Option<StreamReader<Cursor<Vec<u8>>>>> {
