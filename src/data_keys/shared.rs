@@ -4,6 +4,7 @@ use core::fmt;
 use std::sync::Arc;
 
 mod access;
+mod age;
 mod changes;
 mod database;
 mod destroy;

@@ -1,5 +1,6 @@
 //! `SharedKeys`, on a database in memory. The workspace `databases` tests them on real servers.
 
+mod age;
 mod conformance;
 mod destroying;
 mod interrupted;
