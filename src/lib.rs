@@ -5,7 +5,7 @@
 //!
 //! | You have | Use | See it run, in the repository |
 //! |---|---|---|
-//! | a raft cluster with its own state machine | a [`Keyring`] and a [`Store`] on each node, and `WithKeys` from a raft adapter | `cargo run -p own-state-machine` |
+//! | a raft cluster with its own state machine | a [`NodeDir`] for each node, and `WithKeys` from a raft adapter | `cargo run -p own-state-machine` |
 //! | PostgreSQL, etcd, SQLite or another database | [`SharedKeys`], whose keys are stored beside the rows | `cargo run -p own-database -- sqlite` |
 //! | secrets to grant to services | the `cluster` module, and `Manager` from a raft adapter | `cargo run -p nodeseal-example-minimal` |
 //! | a raft log that must stay in your own storage | a [`Keyring`] and the [`seal`] module | `cargo run -p own-log` |
@@ -109,6 +109,7 @@ pub mod id;
 pub mod key;
 pub mod keyring;
 mod length;
+mod node_dir;
 pub mod peers;
 mod process;
 pub mod seal;
@@ -136,6 +137,7 @@ pub use key::{
     UnlockKey,
 };
 pub use keyring::{Keyring, Keyspace, LockPolicy, LockedKeyring, Opened, Protector, Status, Sweep};
+pub use node_dir::{Alert, NodeDir};
 pub use store::Store;
 
 /// The README's example must compile and run.

@@ -53,6 +53,10 @@ pub(super) struct Held {
 }
 
 impl Held {
+    fn new(anchor: Arc<dyn Anchor>, time: Duration) -> Self {
+        Self { anchor, time, turn: Arc::default(), calling: Arc::default() }
+    }
+
     pub(super) fn raise(&self, epoch: u64) -> Result<()> {
         self.call(move |anchor| anchor.raise(epoch))
     }
@@ -88,7 +92,11 @@ impl Keyring {
     /// A start makes one [checkpoint](Keyring::checkpoint), which outdates all earlier copies of the disk. This call
     /// makes it, unless the anchor [wears out](Anchor::wears_out) or the disk is full.
     ///
-    /// In those cases, this call makes it only if the file is ahead of the anchor, a store is open, or the file has
+    /// **That checkpoint precedes the opening of your stores.** If the anchor was replaced, it accepts an old key file,
+    /// and each start that a store then refuses brings that file one epoch closer to passing.
+    /// [`NodeDir::open`](crate::NodeDir::open) makes no checkpoint before the log has opened.
+    ///
+    /// With such an anchor or a full disk, this call makes it only if the file is ahead of the anchor, a store is open, or the file has
     /// a [keyspace](Keyring::keyspace) for your own storage. Otherwise it waits until a store opens that changed in the
     /// previous run, or until just before the first change of the keys or of a store. That call can then fail like this
     /// one, except for a purge. So a restart loop that stores nothing does not raise the anchor.
@@ -124,18 +132,52 @@ impl Keyring {
     /// - Any error of [`Keyring::checkpoint`].
     pub fn set_anchor(&self, anchor: Arc<dyn Anchor>, time: Duration) -> Result<()> {
         let wears_out = anchor.wears_out();
-        let held = Held { anchor, time, turn: Arc::default(), calling: Arc::default() };
+        let anchored = self.hold_anchor(anchor, time)?;
+        anchored.map_or(Ok(()), |anchored| self.shared().begin_anchored(anchored, wears_out))
+    }
+
+    /// Like [`Keyring::set_anchor`], but makes no checkpoint before `open` has compared the key file with a log.
+    pub(crate) fn open_anchored<T>(
+        &self,
+        anchor: Arc<dyn Anchor>,
+        time: Duration,
+        open: impl FnOnce() -> Result<T>,
+    ) -> Result<T> {
+        let wears_out = anchor.wears_out();
+        match self.hold_anchor(anchor, time)? {
+            Some(anchored) => self.shared().open_anchored(anchored, wears_out, open),
+            None => open(),
+        }
+    }
+
+    /// Rejects a key file that is older than the epoch in `anchor`.
+    pub(crate) fn check_anchor(&self, anchor: Arc<dyn Anchor>, time: Duration) -> Result<()> {
+        self.compare(&Held::new(anchor, time)).map(drop)
+    }
+
+    pub(crate) fn has_anchor(&self) -> bool {
+        self.shared().followers().anchor().is_some()
+    }
+
+    /// Returns the anchor's epoch, or `None` if the key file cannot be written, and so needs no anchor.
+    fn hold_anchor(&self, anchor: Arc<dyn Anchor>, time: Duration) -> Result<Option<u64>> {
+        let held = Held::new(anchor, time);
+        let anchored = self.compare(&held)?;
+        self.shared().check_process()?;
+        if !self.shared().is_writable() {
+            return Ok(None);
+        }
+        *self.shared().followers().anchor() = Some(held);
+        Ok(Some(anchored))
+    }
+
+    fn compare(&self, held: &Held) -> Result<u64> {
         // Read the anchor first, so that it is never ahead.
         let (expected, found) = (held.call(|anchor| anchor.epoch())?, self.epoch());
         if found < expected {
             return Err(Error::RolledBack { what: "key file", found, expected });
         }
-        self.shared().check_process()?;
-        if self.shared().is_writable() {
-            self.shared().followers().set_anchor(held);
-            self.shared().begin_anchored(expected, wears_out)?;
-        }
-        Ok(())
+        Ok(expected)
     }
 
     /// Rewrites the key file, so that it and its anchors record the current position of the open stores. Returns the

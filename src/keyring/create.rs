@@ -70,6 +70,10 @@ impl Protector {
         Self { kek_version: 0, leak: 0, cards: Vec::new(), has_key: false }
     }
 
+    pub(crate) const fn locks(&self) -> bool {
+        !self.cards.is_empty()
+    }
+
     pub(crate) fn duplicate(&self) -> Self {
         let cards = self.cards.iter().map(|(kind, card)| (kind.clone(), card.duplicate()));
         Self { cards: cards.collect(), ..*self }
@@ -82,7 +86,7 @@ impl fmt::Debug for Protector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Protector")
             .field("kek_version", &self.kek_version)
-            .field("locked", &!self.cards.is_empty())
+            .field("locked", &self.locks())
             .finish()
     }
 }

@@ -13,7 +13,7 @@ use super::{Keyring, valid_name};
 use crate::error::{Error, Misuse, Result};
 use crate::key::{
     Costs, DekId, Identity, KeyEvent, MAX_PASSPHRASES, MAX_PROVIDERS, Passphrase, RecoveryCard,
-    SlotIds,
+    SlotId, SlotIds,
 };
 
 const NOT_LOCKED: Misuse = Misuse::State("the key file is not locked");
@@ -21,6 +21,10 @@ const ENROLLED: Misuse =
     Misuse::State("the key file has a provider of this name: remove its slot first");
 const NOT_PROVEN: Misuse = Misuse::State(
     "none of the remaining slots was opened in this process: test one with Keyring::drill first",
+);
+const SPARE_KEPT: Misuse = Misuse::State(
+    "the key file's spare is newer or has other keys, and a renewal would replace it: keep a copy of the \
+     spare, and then enroll the provider",
 );
 
 impl Slot {
@@ -156,11 +160,32 @@ impl Keyring {
         within: Duration,
         rekey: impl FnOnce(&[u8]) -> bool,
     ) -> Result<(), WayError> {
-        let slot = Arc::new(Slot::enroll(self.identity(), name, provider, within)?);
+        let slot = Slot::enroll(self.identity(), name, provider, within)?;
         let rekey = rekey(&slot.head.blob);
+        Ok(self.replace_slot(slot, rekey, |_, _| true)?)
+    }
+
+    /// Puts `slot` in the place of `drilled`, unless that was removed, replaced or exposed since its drill.
+    pub(crate) fn renew_drilled(&self, drilled: SlotId, slot: Slot) -> Result<()> {
+        if self.shared().writer().copies.is_spare_kept() {
+            return Err(SPARE_KEPT.into());
+        }
+        self.replace_slot(slot, false, |set, old| {
+            old.head.id == drilled && !set.slot_status(old).exposed
+        })
+    }
+
+    /// Replaces the slot of the same provider, if there is one and `may` allows it.
+    fn replace_slot(
+        &self,
+        slot: Slot,
+        rekey: bool,
+        may: impl FnOnce(&KeySet, &Slot) -> bool,
+    ) -> Result<()> {
+        let slot = Arc::new(slot);
         let replace = |set: &KeySet| {
             let old = set.own_slots().find(|old| old.head.kind == slot.head.kind);
-            let Some(old) = old.map(|old| old.head.id) else {
+            let Some(old) = old.filter(|old| may(set, old)).map(|old| old.head.id) else {
                 return Ok((KeyEvent::Normalize, Edits::default()));
             };
             let new = slot.head.id;
@@ -171,7 +196,7 @@ impl Keyring {
             });
             Ok((KeyEvent::SlotReplaced { old, new, rekey }, edit))
         };
-        Ok(self.shared().drive(replace).map(drop)?)
+        self.shared().drive(replace)
     }
 
     /// Adds a slot that does not follow the lock record.
@@ -274,10 +299,7 @@ impl Keyring {
 
     /// Returns the blob of a provider.
     pub(crate) fn provider_blob(&self, name: &str) -> Option<Vec<u8>> {
-        let writer = self.shared().writer();
-        let mut slots = writer.set.own_slots();
-        let slot = slots.find(|slot| matches!(&slot.head.kind, Opener::Provider(n) if n == name));
-        slot.map(|slot| slot.head.blob.clone())
+        provider_slot(&self.shared().writer().set, name).map(|slot| slot.head.blob.clone())
     }
 
     fn remove(&self, which: impl Fn(&Slot) -> bool, proven: bool) -> Result<()> {
@@ -306,11 +328,22 @@ impl Keyring {
     /// Returns the reason why the way does not open the file. A passphrase whose costs exceed [`Costs::CEILING`] cannot
     /// be checked.
     pub fn drill(&self, way: Way) -> Result<(), WayError> {
-        let file = self.shared().read_file()?;
-        let answer = way.ask_for(&file)?;
-        let (file_key, slot) = file.file_key(answer.with(), &Costs::CEILING)?;
-        file.set(&file_key)?;
-        self.shared().writer().set.proven.insert(slot);
+        self.note_proven(way.drill(&self.shared().read_file()?)?);
         Ok(())
     }
+
+    /// Notes that a slot has opened the file in this process.
+    pub(crate) fn note_proven(&self, slot: SlotId) {
+        self.shared().writer().set.proven.insert(slot);
+    }
+
+    /// Returns `true` if the provider's slot has opened the file in this process.
+    pub(crate) fn is_proven(&self, name: &str) -> bool {
+        let set = &self.shared().writer().set;
+        provider_slot(set, name).is_some_and(|slot| set.proven.contains(&slot.head.id))
+    }
+}
+
+fn provider_slot<'a>(set: &'a KeySet, name: &str) -> Option<&'a Arc<Slot>> {
+    set.own_slots().find(|slot| matches!(&slot.head.kind, Opener::Provider(n) if n == name))
 }

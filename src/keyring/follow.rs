@@ -183,13 +183,13 @@ impl Followers {
         self.exposures.load(Ordering::Acquire)
     }
 
-    pub(super) fn set_anchor(&self, anchor: Held) {
-        *self.anchor.lock().unwrap_or_else(PoisonError::into_inner) = Some(anchor);
+    pub(super) fn anchor(&self) -> MutexGuard<'_, Option<Held>> {
+        self.anchor.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Raises the anchor, if there is one.
     pub(super) fn raise_anchor(&self, epoch: u64) -> Result<()> {
-        let anchor = self.anchor.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let anchor = self.anchor().clone();
         anchor.map_or(Ok(()), |anchor| anchor.raise(epoch))
     }
 

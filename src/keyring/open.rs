@@ -9,6 +9,7 @@ use super::inspect::KeyFileInspection;
 use super::set::KeySet;
 use super::shared::{Access, KeyFileWriter, READ_ONLY, Shared, destroy, encode, live};
 use super::slot::{Opener, Slot, With};
+use super::ways::Answer;
 use super::{Keyring, Location};
 use crate::audit::{Action, Event, Sink};
 use crate::error::{Error, Misuse, Result};
@@ -80,6 +81,8 @@ pub(super) struct LockedFile {
     ceiling: Costs,
     /// The lowest epoch that it may have.
     not_before: u64,
+    /// It is `false` if a passphrase's exposed slot is to stay as it is.
+    renews: bool,
 }
 
 /// A failed unlock: the error, and the locked file for another attempt.
@@ -228,6 +231,17 @@ impl LockedKeyring {
         opened.map_err(|(error, file)| UnlockError { error, locked: Self(file) })
     }
 
+    /// Unlocks the file without renewing a slot.
+    pub(crate) fn unlock_unchanged(mut self, answer: &Answer) -> Result<Keyring> {
+        self.0.renews = false;
+        Ok(self.unlock_with(answer.with())?)
+    }
+
+    /// Releases the lock, and returns the file as it was read.
+    pub(crate) fn into_file(self) -> KeyFile {
+        self.0.file
+    }
+
     pub(super) const fn file(&self) -> &KeyFile {
         &self.0.file
     }
@@ -260,8 +274,16 @@ impl LockedFile {
         bytes: usize,
     ) -> Result<Opened> {
         let (audit, ceiling) = (None, Costs::CEILING);
-        let locked =
-            Box::new(Self { location, access, file, bytes, audit, ceiling, not_before: 0 });
+        let locked = Box::new(Self {
+            location,
+            access,
+            file,
+            bytes,
+            audit,
+            ceiling,
+            not_before: 0,
+            renews: true,
+        });
         match &locked.file.header.slots {
             Slots::Clear(file_key) => {
                 let file_key = file_key.duplicate();
@@ -327,7 +349,7 @@ impl LockedFile {
             return Ok((set, *epoch));
         };
         let at = set.slots.iter().position(|slot| slot.head.id == id);
-        let exposed = set.lifecycle.slots.get(&id) == Some(&true);
+        let exposed = self.renews && set.lifecycle.slots.get(&id) == Some(&true);
         let (true, false, Access::Write(_), Some(at), Some(next)) = (
             exposed,
             self.file.is_later() || is_spare_kept,

@@ -349,7 +349,7 @@ impl Shared {
     }
 
     /// Reads the key file as it is on the disk.
-    pub(super) fn read_file(&self) -> Result<KeyFile> {
+    pub(crate) fn read_file(&self) -> Result<KeyFile> {
         self.location.read().map(|(file, _)| file)
     }
 

@@ -130,7 +130,7 @@ impl Exposed {
             Self::Passphrases(_) => "LockedKeyring::unlock with each, or Keyring::remove_slots",
             Self::EarlierDeks => "Keyring::release_earlier_deks, after re-sealing the old data",
             Self::Provider(_) => {
-                "Keyring::renew_provider, or Keyring::remove_slots if the provider itself has leaked"
+                "NodeDir::enroll or Keyring::renew_provider, or Keyring::remove_slots if the provider itself has leaked"
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Ways to open a key file, each with a timeout.
 
 use core::fmt;
+use std::io::Read;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::mpsc::{self, Sender};
@@ -9,8 +10,8 @@ use std::time::Duration;
 
 use super::format::{KeyFile, SlotLine, Slots};
 use super::slot::{Head, Opener, With};
-use crate::error::Error;
-use crate::key::{Credential, SlotId};
+use crate::error::{Error, SavedFault};
+use crate::key::{Costs, Credential, RecoveryKey, SlotId, UnlockKey, read_all};
 use crate::secret::SecretKey;
 
 mod trial;
@@ -75,6 +76,13 @@ pub trait Provider: Send + Sync {
     /// is called once the file is open, and by [`SharedKeys::status`](crate::data_keys::SharedKeys::status).
     fn is_stale(&self, blob: &[u8]) -> bool {
         let _ = blob;
+        false
+    }
+
+    /// Returns `true` if a slot opens only in the phase of the boot in which it was made, as a TPM's may. A
+    /// [`NodeDir`](crate::NodeDir) then checks it at the start alone, and never renews it. A provider that wraps another
+    /// must forward this method, which must not block.
+    fn depends_on_boot(&self) -> bool {
         false
     }
 }
@@ -166,6 +174,34 @@ impl Way {
         Self::ask(|| Ok(key))
     }
 
+    /// Creates a way that uses the unlock key or the recovery key in a file or a pipe, whichever it holds. It reads now,
+    /// like [`UnlockKey::read_saved`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use nodeseal::keyring::Way;
+    ///
+    /// # let path = tempfile::NamedTempFile::new()?;
+    /// # std::fs::write(&path, nodeseal::RecoveryKey::generate()?.to_text())?;
+    /// let way = Way::read_saved(std::fs::File::open(&path)?)?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`RecoveryKey::read_saved`] if it holds only a malformed recovery key, and otherwise like
+    /// [`UnlockKey::read_saved`].
+    pub fn read_saved(reader: impl Read) -> Result<Self, Error> {
+        let saved = read_all(reader)?;
+        match UnlockKey::from_saved(saved.expose()) {
+            Err(Error::Saved(SavedFault::OtherKind(_))) => {
+                RecoveryKey::from_saved(saved.expose()).map(Self::key)
+            }
+            key => key.map(Self::key),
+        }
+    }
+
     /// Creates a way that calls `ask` for a key or passphrase, for example from a prompt or another machine.
     #[must_use]
     pub fn ask<C: Credential + 'static>(
@@ -193,6 +229,14 @@ impl Way {
     pub(crate) fn ask_for(self, file: &KeyFile) -> Result<Answer, WayError> {
         let time = self.within;
         within(time, self.question(file)?)
+    }
+
+    /// Returns the slot of `file` that this way opens.
+    pub(crate) fn drill(self, file: &KeyFile) -> Result<SlotId, WayError> {
+        let answer = self.ask_for(file)?;
+        let (file_key, slot) = file.file_key(answer.with(), &Costs::CEILING)?;
+        file.set(&file_key)?;
+        Ok(slot)
     }
 
     /// Returns a closure that fetches the answer, without a timeout.

@@ -129,7 +129,7 @@ impl Store {
         let inner = Inner::new((fs, dir), lock, keys, &options, (out, Some(high_water)), looked)?;
         inner.first_segment(&mut inner.writer())?;
         inner.fill_reserve();
-        let store = Self { inner: Arc::new(inner) };
+        let store = Self::of(Arc::new(inner));
         store.inner.keyspace.set_made()?;
         store.follow_keys(exposures)?;
         // The store was not notified of key changes in the meantime.

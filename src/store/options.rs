@@ -165,7 +165,7 @@ impl<'a> Options<'a> {
         self
     }
 
-    pub(super) fn check(&self) -> Result<()> {
+    pub(crate) fn check(&self) -> Result<()> {
         valid_name("store", &self.name)?;
         if self.accept.has(Accept::OlderKeyFile) && !self.read_only {
             return Err(Misuse::State("an older key file is accepted only for reading").into());

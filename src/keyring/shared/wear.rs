@@ -51,12 +51,8 @@ impl Shared {
     pub(in crate::keyring) fn begin_anchored(&self, anchored: u64, wears_out: bool) -> Result<()> {
         let mut writer = self.writer();
         let epoch = self.epoch();
-        let is_owed = anchored == epoch
-            && writer.set.renewals == 0
-            && self.followers.floors().is_empty()
-            && writer.set.keyspaces.values().all(|found| found.owner != Owner::Caller);
-        writer.wear = Wear { is_anchored: true, is_owed, ..Wear::default() };
-        self.owes_anchor.store(is_owed, Ordering::Release);
+        let is_owed = self.may_put_off(&writer, anchored);
+        self.begin_wear(&mut writer, is_owed);
         drop(writer);
         if anchored < epoch {
             // First, or each start that fails here would leave the anchor further behind.
@@ -65,11 +61,42 @@ impl Shared {
         match (is_owed, wears_out) {
             (false, _) => self.checkpoint().map(drop),
             (true, true) => self.intact(),
-            (true, false) => match self.checkpoint_if_owed() {
-                // A start needs no space. The first change tries again.
-                Err(Error::Io { source, .. }) if fs::is_full(&source) => self.intact(),
-                done => done,
-            },
+            (true, false) => self.checkpoint_unless_full(),
+        }
+    }
+
+    /// Like [`Shared::begin_anchored`], but always puts the checkpoint off until `open` has opened a store.
+    pub(in crate::keyring) fn open_anchored<T>(
+        &self,
+        anchored: u64,
+        wears_out: bool,
+        open: impl FnOnce() -> Result<T>,
+    ) -> Result<T> {
+        let mut writer = self.writer();
+        let can_wait = wears_out && self.may_put_off(&writer, anchored);
+        self.begin_wear(&mut writer, true);
+        drop(writer);
+        let opened = open()?;
+        if can_wait { self.intact() } else { self.checkpoint_unless_full() }.map(|()| opened)
+    }
+
+    fn may_put_off(&self, writer: &KeyFileWriter, anchored: u64) -> bool {
+        anchored == self.epoch()
+            && writer.set.renewals == 0
+            && self.followers.floors().is_empty()
+            && writer.set.keyspaces.values().all(|found| found.owner != Owner::Caller)
+    }
+
+    fn begin_wear(&self, writer: &mut KeyFileWriter, is_owed: bool) {
+        writer.wear = Wear { is_anchored: true, is_owed, ..Wear::default() };
+        self.owes_anchor.store(is_owed, Ordering::Release);
+    }
+
+    /// A start needs no space. The first change tries again.
+    fn checkpoint_unless_full(&self) -> Result<()> {
+        match self.checkpoint_if_owed() {
+            Err(Error::Io { source, .. }) if fs::is_full(&source) => self.intact(),
+            done => done,
         }
     }
 

@@ -87,7 +87,7 @@ impl Rotation {
     /// The handle ends with the visit, so that the store can be closed and opened again.
     pub(super) fn reseal_other(&self, other: &Following) -> Result<bool> {
         let reseal = |inner| {
-            let mut rotation = Store { inner }.rotation().budget(self.budget).rate(self.rate);
+            let mut rotation = Store::of(inner).rotation().budget(self.budget).rate(self.rate);
             (rotation.sweeps, rotation.restocked) = (false, true);
             loop {
                 let begun = Instant::now();

@@ -1,0 +1,291 @@
+//! A node's directory: its description, its creation, and the opening of its log.
+
+use core::fmt;
+use std::io::ErrorKind;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::error::{Error, Misuse, Result};
+use crate::fs::{self, Fs};
+use crate::key::Identity;
+use crate::keyring::{Anchor, Keyring, Location, LockPolicy, Protector, Provider, Way, WayError};
+use crate::store::{Options, Store};
+
+mod age;
+mod alert;
+mod providers;
+#[cfg(test)]
+mod tests;
+mod timers;
+mod unlock;
+
+pub use alert::Alert;
+
+const KEYS: &str = "keys";
+/// The timeout of each call to a provider or an anchor.
+const WITHIN: Duration = Duration::from_secs(30);
+/// The time between two checkpoints. A TPM's counter would wear out if it were much shorter.
+const TICK: Duration = Duration::from_secs(15 * 60);
+const ROTATE_AFTER: Duration = Duration::from_secs(30 * 24 * 3600);
+
+type FindAnchor = dyn Fn(&Keyring) -> Result<Arc<dyn Anchor>, WayError> + Send + Sync;
+
+/// A node's directory, with one key file and one log. It makes the node once, opens it at every start, and keeps it
+/// ready for the next one.
+///
+/// | Path | Contents |
+/// |---|---|
+/// | `keys` | the key file |
+/// | `raft` | the log, unless [`NodeDir::log`] names another directory |
+/// | `audit.log` | a manager's audit file |
+///
+/// A `NodeDir` only describes the node, and holds no key and no lock. Its calls block. Give each raft group a directory
+/// of its own.
+///
+/// # Timers
+///
+/// While you have a handle of the [`Store`], two threads look after the node. They report every failure as an [`Alert`].
+///
+/// | When | What |
+/// |---|---|
+/// | every 15 minutes | a [checkpoint](Keyring::checkpoint), if there is an anchor |
+/// | 15 minutes after the start, and then daily | a [check](NodeDir::check) of each provider that does not [depend on the boot](Provider::depends_on_boot) |
+/// | when the DEK [is old](NodeDir::rotate_after) | a new DEK, under which the log is re-sealed |
+///
+/// To stop the node, drop the store and the keyring. A step of the re-sealing or a call of the anchor that has begun
+/// ends first, and opening the node again in this process waits up to two seconds for that.
+///
+/// # Examples
+///
+/// ```
+/// use nodeseal::keyring::Way;
+/// use nodeseal::{Identity, NodeDir, Protector, UnlockKey};
+///
+/// # let path = tempfile::tempdir()?;
+/// let dir = NodeDir::new(&path, Identity::new("prod", "m1")?, |alert| eprintln!("{alert}"));
+///
+/// // Once, when the operator has saved the key.
+/// let key = UnlockKey::generate()?;
+/// dir.create(Protector::unlock_key(&key), &[])?;
+///
+/// // At every start.
+/// let keyring = dir.unlock(Some(Way::key(key)), || true)?;
+/// let store = dir.open(&keyring)?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone)]
+pub struct NodeDir {
+    fs: Arc<dyn Fs>,
+    dir: PathBuf,
+    me: Identity,
+    on_alert: Arc<dyn Fn(Alert) + Send + Sync>,
+    providers: Vec<Named>,
+    anchor: Option<Arc<FindAnchor>>,
+    policy: LockPolicy,
+    log: PathBuf,
+    options: Arc<dyn Fn() -> Options<'static> + Send + Sync>,
+    rotate_after: Option<Duration>,
+    /// Tests shorten [`TICK`].
+    tick: Duration,
+}
+
+#[derive(Clone)]
+struct Named {
+    name: String,
+    provider: Arc<dyn Provider>,
+}
+
+impl Named {
+    fn way(&self) -> Way {
+        Way::provider(&self.name, Arc::clone(&self.provider))
+    }
+}
+
+impl NodeDir {
+    /// Describes the node `me` in `dir`, without touching a file.
+    ///
+    /// `on_alert` must reach an operator. It is called on any thread, which it holds up until it returns. A panic in it
+    /// loses only that alert.
+    #[must_use]
+    pub fn new(
+        dir: impl Into<Location>,
+        me: Identity,
+        on_alert: impl Fn(Alert) + Send + Sync + 'static,
+    ) -> Self {
+        let (fs, dir) = dir.into().into_parts();
+        Self {
+            fs,
+            dir,
+            me,
+            on_alert: Arc::new(on_alert),
+            providers: Vec::new(),
+            anchor: None,
+            policy: LockPolicy::Locked,
+            log: "raft".into(),
+            options: Arc::new(|| Options::new("raft")),
+            rotate_after: Some(ROTATE_AFTER),
+            tick: TICK,
+        }
+    }
+
+    /// Adds a provider, which unlocks the node without an operator once it is [enrolled](NodeDir::enroll). Providers are
+    /// tried in the order of these calls, each for 30 seconds. A key file has room for four names. If two providers have
+    /// one name, both are tried and checked, and the first is enrolled.
+    #[must_use]
+    pub fn provider(mut self, name: &str, provider: Arc<dyn Provider>) -> Self {
+        self.providers.push(Named { name: name.to_owned(), provider });
+        self
+    }
+
+    /// Sets the [anchor](crate::glossary#anchor), which detects an old copy of the directory. It does not detect a copy
+    /// from the last 15 minutes.
+    ///
+    /// `find` is called more than once in each start. It gets the unlocked keyring, whose attachment can say which
+    /// counter of a TPM is the anchor. Create the anchor after [`NodeDir::create`], and before the first start. Each call
+    /// to it may take 30 seconds. Its errors and those of `find` fail a start with [`Error::Unanchored`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::sync::Arc;
+    ///
+    /// use nodeseal::keyring::FileAnchor;
+    /// # use nodeseal::{Identity, NodeDir};
+    ///
+    /// # let dir = NodeDir::new("/var/lib/node", Identity::new("prod", "m1")?, drop);
+    /// let anchor = Arc::new(FileAnchor::open("/mnt/other-device/m1.anchor"));
+    /// let dir = dir.anchor(move |_| Ok(anchor.clone()));
+    /// # Ok::<(), nodeseal::Error>(())
+    /// ```
+    #[must_use]
+    pub fn anchor(
+        self,
+        find: impl Fn(&Keyring) -> Result<Arc<dyn Anchor>, WayError> + Send + Sync + 'static,
+    ) -> Self {
+        Self { anchor: Some(Arc::new(find)), ..self }
+    }
+
+    /// Sets whether the key file may be unlocked. The default is [`LockPolicy::Locked`], so set [`LockPolicy::Any`] on
+    /// every node before you turn the cluster's lock off. After a later lock, enroll the providers again.
+    #[must_use]
+    pub fn lock_policy(self, policy: LockPolicy) -> Self {
+        Self { policy, ..self }
+    }
+
+    /// Sets the log's directory, relative to the node's, and its options. The default is `raft` for both the directory
+    /// and the store's name.
+    #[must_use]
+    pub fn log(
+        self,
+        dir: impl Into<PathBuf>,
+        options: impl Fn() -> Options<'static> + Send + Sync + 'static,
+    ) -> Self {
+        Self { log: dir.into(), options: Arc::new(options), ..self }
+    }
+
+    /// Sets the age at which the DEK is replaced and the log is re-sealed. The default is 30 days, and less than a second
+    /// counts as one. An interrupted rotation continues after the next start.
+    ///
+    /// Backups still open afterward, but an earlier copy of the log opens only with the key file of its time. Each
+    /// rotation adds a segment until the log is purged. A DEK that is dated `age` or more in the future is replaced too,
+    /// once the clock has had an hour to be set.
+    ///
+    /// If the keyring seals anything besides the log, the DEK is not replaced, which is an [`Alert::Rotation`]. Pass
+    /// `None` then, and [rotate it yourself](crate::store::Rotation).
+    #[must_use]
+    pub fn rotate_after(self, age: Option<Duration>) -> Self {
+        Self { rotate_after: age.map(|age| age.max(Duration::from_secs(1))), ..self }
+    }
+
+    /// Returns the path of the node's audit file.
+    #[must_use]
+    pub fn audit_path(&self) -> PathBuf {
+        self.dir.join("audit.log")
+    }
+
+    /// Makes the key file and the empty log of a node that founds a cluster, joins one or is being restored. It neither
+    /// touches the anchor nor enrolls a provider. Use the store to enroll or to restore, then drop it and start the node.
+    ///
+    /// Only an operator's command calls this, and never a start that finds no files: a volume may not be mounted, and the
+    /// node could vote twice. If the call is interrupted, remove the directory and repeat it.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Keyring::create`] and [`Store::create`]. It changes nothing if it fails with:
+    ///
+    /// - [`Error::Exists`], because there is a key file, a log or an audit file.
+    /// - [`Misuse::State`], because `protector` does not lock the file and the [policy](NodeDir::lock_policy) demands it.
+    pub fn create(&self, protector: Protector, attachments: &[(&str, &[u8])]) -> Result<Store> {
+        let options = (self.options)();
+        options.check()?;
+        if self.policy == LockPolicy::Locked && !protector.locks() {
+            let why =
+                "the protector does not lock the node: pass one that does, or set LockPolicy::Any";
+            return Err(Misuse::State(why).into());
+        }
+        self.expect_no_log()?;
+        let keyring = Keyring::create(self.at(KEYS), &self.me, protector, attachments)?;
+        self.start_timers(Store::create(self.at(&self.log), &keyring, options)?, false)
+    }
+
+    /// Opens the log, tests each provider, and starts the [timers](NodeDir#timers). The keyring comes from
+    /// [`NodeDir::unlock`], or from other calls on the directory `keys`, such as those of [`peers`](crate::peers).
+    ///
+    /// It creates no log, writes no slot, and raises the anchor only once the log has opened. A provider that would not
+    /// unlock the node is an alert. One that hangs delays the call by two seconds, or by 30 if it
+    /// [depends on the boot](Provider::depends_on_boot).
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Keyring::set_anchor`] and [`Store::open`], or with [`Misuse::State`] for another node's keyring.
+    pub fn open(&self, keyring: &Keyring) -> Result<Store> {
+        self.expect_own(keyring)?;
+        let open = || Store::open(self.at(&self.log), keyring, (self.options)());
+        let store = match self.find_anchor(keyring)? {
+            Some(anchor) => keyring.open_anchored(anchor, WITHIN, open)?,
+            None => open()?,
+        };
+        self.start_timers(store, true)
+    }
+
+    /// Passes an alert to the callback, on this thread, for example from your own raft engine. It does not limit repeats.
+    pub fn alert(&self, alert: Alert) {
+        // The panic was reported by its hook, and must not end a timer.
+        let _ = catch_unwind(AssertUnwindSafe(|| (self.on_alert)(alert)));
+    }
+
+    fn at(&self, name: impl AsRef<Path>) -> Location {
+        Location::on(Arc::clone(&self.fs), self.dir.join(name))
+    }
+
+    fn find_anchor(&self, keyring: &Keyring) -> Result<Option<Arc<dyn Anchor>>> {
+        let found = self.anchor.as_ref().map(|find| find(keyring)).transpose();
+        found.map_err(|error| Error::Unanchored(error.to_string()))
+    }
+
+    fn expect_own(&self, keyring: &Keyring) -> Result<()> {
+        if *keyring.identity() == self.me {
+            return Ok(());
+        }
+        Err(Misuse::State("the keyring is another node's: pass the one of this directory").into())
+    }
+
+    fn expect_no_log(&self) -> Result<()> {
+        let (log, audit) = (self.dir.join(&self.log), self.audit_path());
+        match self.fs.list(&log) {
+            Ok(names) if !names.iter().all(fs::is_litter) => return Err(Error::Exists(log)),
+            Err(e) if e.kind() != ErrorKind::NotFound => return Err(Error::io("list", &log, e)),
+            _ => {}
+        }
+        if self.fs.open_read(&audit).is_ok() { Err(Error::Exists(audit)) } else { Ok(()) }
+    }
+}
+
+impl fmt::Debug for NodeDir {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut out = f.debug_struct("NodeDir");
+        out.field("dir", &self.dir).field("me", &self.me).finish_non_exhaustive()
+    }
+}

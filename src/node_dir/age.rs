@@ -1,0 +1,50 @@
+//! Replacing a node's DEK because of its age.
+
+use core::ops::ControlFlow;
+use std::time::{Duration, Instant};
+
+use crate::error::{Misuse, Result};
+use crate::key::Reason;
+use crate::store::{RotationStep, Watch};
+use crate::time::Time;
+
+pub(super) const HOUR: Duration = Duration::from_secs(3600);
+
+const SHARED: Misuse = Misuse::State(
+    "the keyring seals more than the node's log: rotate the DEK yourself, and set NodeDir::rotate_after(None)",
+);
+
+/// Replaces a DEK that is `age` old, or finishes doing so. It stops after the step in which the node is stopped.
+pub(super) fn rotate_if_old(watch: &Watch, age: Duration, open_for: Duration) -> Result<()> {
+    let Some(store) = watch.store() else { return Ok(()) };
+    let (status, now) = (store.keyring().status(), Time::now().seconds());
+    let is_due =
+        status.deks.iter().any(|dek| dek.active && is_old(dek.made_at, now, age, open_for));
+    let is_queued = status.queued.contains(Reason::Age);
+    if !(is_due || is_queued || status.running.contains(Reason::Age)) {
+        return Ok(());
+    }
+    if status.keyspaces.len() > 1 {
+        return Err(SHARED.into());
+    }
+    if is_due && !is_queued {
+        let _ = store.keyring().rotate_dek(Reason::Age)?;
+    }
+    let mut advanced = Instant::now();
+    let is_done = store.rotation().run(|step| {
+        if step != RotationStep::Waiting {
+            advanced = Instant::now();
+        }
+        // A guard that is never released must not go unreported.
+        match watch.is_open() && advanced.elapsed() < HOUR {
+            true => ControlFlow::Continue(()),
+            false => ControlFlow::Break(()),
+        }
+    })?;
+    if is_done || !watch.is_open() { Ok(()) } else { Err(Misuse::InFlight.into()) }
+}
+
+/// A DEK from the future would never age. But after a boot, it is the clock that is wrong, until that has been set.
+pub(super) fn is_old(made_at: u64, now: u64, age: Duration, open_for: Duration) -> bool {
+    now.abs_diff(made_at) >= age.as_secs() && (made_at < now || open_for >= age.min(HOUR))
+}

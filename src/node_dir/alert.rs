@@ -1,0 +1,137 @@
+//! What a node tells its operator.
+
+use core::fmt;
+use std::io;
+use std::time::{Duration, Instant};
+
+use crate::error::Error;
+use crate::keyring::WayError;
+
+/// A failure in the background of a [`NodeDir`](super::NodeDir), which an operator must look into. Its text says what
+/// has failed, and why. A failure that lasts is repeated, but at most once in 15 minutes.
+///
+/// # Examples
+///
+/// ```
+/// use nodeseal::{Alert, Identity, NodeDir};
+///
+/// let dir = NodeDir::new("/var/lib/node", Identity::new("prod", "m1")?, |alert| match alert {
+///     Alert::Stopped(_) => eprintln!("urgent: {alert}"),
+///     _ => eprintln!("{alert}"),
+/// });
+/// # Ok::<(), nodeseal::Error>(())
+/// ```
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Alert {
+    /// The start is waiting, because a provider has not unlocked the node.
+    #[non_exhaustive]
+    Waiting {
+        /// The provider's name.
+        provider: String,
+        /// Its answer.
+        error: WayError,
+    },
+    /// A provider would not unlock the node after a reboot. If that is no outage, and the provider has not leaked,
+    /// [enroll](super::NodeDir::enroll) it.
+    #[non_exhaustive]
+    Drill {
+        /// The provider's name.
+        provider: String,
+        /// Its answer.
+        error: WayError,
+    },
+    /// A leak has exposed a provider's slot, which still unlocks the node. [Enroll](super::NodeDir::enroll) the provider
+    /// again. If the provider itself has leaked, remove the slot instead, and declare the leak again.
+    #[non_exhaustive]
+    Exposed {
+        /// The provider's name.
+        provider: String,
+    },
+    /// The slot of a provider that depends on the boot still unlocks the node, but is
+    /// [out of date](crate::keyring::Provider::is_stale). [Enroll](super::NodeDir::enroll) the provider again.
+    #[non_exhaustive]
+    Stale {
+        /// The provider's name.
+        provider: String,
+    },
+    /// A provider's slot still unlocks the node, but its renewal has failed.
+    #[non_exhaustive]
+    Renewal {
+        /// The provider's name.
+        provider: String,
+        /// The reason.
+        error: WayError,
+    },
+    /// The anchor was not raised, so it does not cover the latest entries.
+    Anchor(Error),
+    /// A DEK that has reached its age was not replaced, or not dropped.
+    Rotation(Error),
+    /// A manager's maintenance has failed three times in a row, as it does without a leader, or has found secrets that do
+    /// not open.
+    Maintenance(io::Error),
+    /// The raft engine has stopped by itself. The node does not take part in the cluster until it is restarted.
+    Stopped(io::Error),
+}
+
+impl fmt::Display for Alert {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Waiting { provider, error } => {
+                write!(f, "the node is locked, and waits for the provider {provider}: {error}")
+            }
+            Self::Drill { provider, error } => {
+                write!(
+                    f,
+                    "the provider {provider} would not unlock the node after a reboot: {error}"
+                )
+            }
+            Self::Exposed { provider } => write!(
+                f,
+                "a leak has exposed the slot of the provider {provider}: enroll it again, or if the provider \
+                 itself has leaked, remove the slot and declare the leak again"
+            ),
+            Self::Stale { provider } => write!(
+                f,
+                "the slot of the provider {provider} is out of date: enroll it again, in the phase of the \
+                 boot that starts the node"
+            ),
+            Self::Renewal { provider, error } => {
+                write!(f, "the slot of the provider {provider} was not renewed: {error}")
+            }
+            Self::Anchor(error) => write!(f, "the anchor was not raised: {error}"),
+            Self::Rotation(error) => write!(f, "an old DEK is still in use: {error}"),
+            Self::Maintenance(error) => write!(f, "the maintenance is not finished: {error}"),
+            Self::Stopped(error) => write!(f, "raft has stopped, so restart the node: {error}"),
+        }
+    }
+}
+
+impl std::error::Error for Alert {
+    /// Returns the source of the alert's error, because that error's own text is already part of the alert's.
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            Self::Waiting { error, .. }
+            | Self::Drill { error, .. }
+            | Self::Renewal { error, .. } => error.source(),
+            Self::Anchor(error) | Self::Rotation(error) => error.source(),
+            Self::Maintenance(error) | Self::Stopped(error) => error.source(),
+            Self::Exposed { .. } | Self::Stale { .. } => None,
+        }
+    }
+}
+
+/// The time at which a lasting failure was last reported.
+#[derive(Default, Clone)]
+pub(super) struct Reported(Option<Instant>);
+
+impl Reported {
+    /// Returns `true` the first time, and then once in each `period`.
+    pub(super) fn is_due(&mut self, period: Duration) -> bool {
+        let is_due = self.0.is_none_or(|at| at.elapsed() >= period);
+        if is_due {
+            self.0 = Some(Instant::now());
+        }
+        is_due
+    }
+}

@@ -1,0 +1,81 @@
+//! The threads that look after an open node. Between two steps, they hold none of its files.
+
+use std::sync::mpsc::channel;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::alert::{Alert, Reported};
+use super::{NodeDir, age};
+use crate::error::{Error, Misuse, Result};
+use crate::keyring::Keyring;
+use crate::store::{Store, Watch};
+
+/// The number of ticks between two checks of the providers: a day.
+const DAY: u64 = 96;
+/// The time for which a start waits for its drills. They continue in the background.
+const FIRST_DRILLS: Duration = Duration::from_secs(2);
+/// The time between two looks at the DEK's age.
+const LOOK: Duration = Duration::from_secs(60);
+
+impl NodeDir {
+    /// Starts the timers, and drills the providers if this `is_start`.
+    pub(super) fn start_timers(&self, mut store: Store, is_start: bool) -> Result<Store> {
+        let ([ticking, aging], (drilling, drilled)) = (store.watches(), channel::<()>());
+        if let Some(age) = self.rotate_after {
+            self.spawn(move |dir| dir.keep_rotating(&aging, age))?;
+        }
+        if self.anchor.is_some() || !self.providers.is_empty() {
+            self.spawn(move |dir| {
+                dir.check_each(|on_boot| is_start && !on_boot, false, &|| keyring_of(&ticking));
+                drop(drilling);
+                dir.keep_ticking(&ticking);
+            })?;
+            // Before the caller lets the boot proceed.
+            self.check_each(|on_boot| is_start && on_boot, false, &|| {
+                Some(store.keyring().clone())
+            });
+            let _ = drilled.recv_timeout(FIRST_DRILLS);
+        }
+        Ok(store)
+    }
+
+    fn spawn(&self, job: impl FnOnce(Self) + Send + 'static) -> Result<()> {
+        let dir = self.clone();
+        let started = thread::Builder::new().name("nodeseal-timer".into()).spawn(|| job(dir));
+        started.map(drop).map_err(|error| Error::io("start a timer for", &self.dir, error))
+    }
+
+    fn keep_ticking(&self, watch: &Watch) {
+        for tick in (0..).take_while(|_| watch.sleep(self.tick)) {
+            let raised = self.anchor.as_ref().and_then(|_| keyring_of(watch)).map(raise_anchor);
+            if let Some(Err(error)) = raised {
+                self.alert(Alert::Anchor(error));
+            }
+            self.check_each(|on_boot| tick % DAY == 0 && !on_boot, true, &|| keyring_of(watch));
+        }
+    }
+
+    fn keep_rotating(&self, watch: &Watch, age: Duration) {
+        let (opened, mut reported) = (Instant::now(), Reported::default());
+        while watch.sleep(age.min(LOOK).min(self.tick)) {
+            if let Err(error) = age::rotate_if_old(watch, age, opened.elapsed())
+                && reported.is_due(age::HOUR)
+            {
+                self.alert(Alert::Rotation(error));
+            }
+        }
+    }
+}
+
+fn raise_anchor(keyring: Keyring) -> Result<u64> {
+    if !keyring.has_anchor() {
+        let why =
+            "the node runs on the store from NodeDir::create: drop it, and call NodeDir::open";
+        return Err(Misuse::State(why).into());
+    }
+    keyring.checkpoint()
+}
+
+fn keyring_of(watch: &Watch) -> Option<Keyring> {
+    watch.store().map(|store| store.keyring().clone())
+}
