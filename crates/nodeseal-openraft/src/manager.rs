@@ -6,13 +6,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nodeseal::Store;
 use nodeseal::cluster::{
     BackupInfo, Cluster, Duty, Engine, KeyIntent, NotDispatched, Outcome, Replica, Request,
     Unopened,
 };
 use nodeseal::grant::{Assignment, NodeProgress};
 use nodeseal::id::NodeId;
+use nodeseal::{Keyring, Store};
 use nodeseal_raft::machine::{Application, AsyncReplica, ClusterCommand, ClusterOutcome, Reply};
 use nodeseal_raft::manager::{Manager as Shared, ManagerError};
 use openraft::network::RaftNetworkFactory;
@@ -23,16 +23,20 @@ use crate::snapshot::SnapshotData;
 use crate::{LogStore, StateMachine, WithKeys};
 
 mod engine;
+mod node;
 mod types;
 
 use engine::Openraft;
 pub use engine::{Forward, write_as_leader};
+pub use node::config;
 pub use types::ClusterTypes;
 
 /// A manager of a cluster: openraft on a node's store, with the cluster's secrets as its state
 /// machine. Clones are handles to the same instance.
 ///
-/// Every call can be made on every manager. Changes are forwarded to the leader, and have been
+/// [`Manager::open`] and [`Manager::open_with`] start a node, and keep it maintained.
+///
+/// Every call but [`Manager::write`] can be made on every manager. Changes are forwarded to the leader, and have been
 /// applied on this node when the call returns.
 ///
 /// A call whose command has no outcome within [a minute](Manager::with_deadline) fails with
@@ -69,8 +73,8 @@ where
     C::Entry: EntryData<C>,
     F: RaftNetworkFactory<C> + Forward<C> + Clone,
 {
-    /// Starts the node `id` on its store. `audit` is the path of its audit file, which is created
-    /// on first start.
+    /// Starts the node `id` on its store, like [`Manager::open`], but leaves [`Manager::maintain`] to you. `audit` is the
+    /// path of its audit file, which is created on first start.
     ///
     /// Only openraft may use the store. If [`Store::accepted`] is not empty, run
     /// [`Rejoin`](crate::Rejoin) first.
@@ -101,8 +105,8 @@ where
     C::Entry: EntryData<C>,
     F: RaftNetworkFactory<C> + Forward<C> + Clone,
 {
-    /// Like [`Manager::start`], with your own state machine inside a [`WithKeys`]. `examples/own-state-machine` is a
-    /// complete program.
+    /// Like [`Manager::start`], with your own state machine inside a [`WithKeys`]. It writes no key command by itself, so a
+    /// cluster that is moving in uses it in place of [`Manager::open_with`].
     ///
     /// # Errors
     ///
@@ -145,6 +149,13 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     #[must_use]
     pub const fn raft(&self) -> &Raft<C> {
         &self.shared.engine().raft
+    }
+
+    /// Returns the node's keyring, for its attachments and for [`NodeDir::enroll`](nodeseal::NodeDir::enroll). A clone
+    /// keeps the key file locked.
+    #[must_use]
+    pub fn keyring(&self) -> &Keyring {
+        self.shared.keyring()
     }
 
     /// Returns this node's current cluster state without waiting. It may lack recently acknowledged
@@ -200,8 +211,8 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     }
 
     /// Runs the routine [maintenance](Shared::maintain) of the cluster and of this node, and returns the payloads that
-    /// do not open. Call it on every manager: after its start, after a change of the keys, and periodically, for
-    /// example every minute. It may be repeated and interrupted.
+    /// do not open. [`Manager::open`] and [`Manager::open_with`] run it for you. After another start, call it on
+    /// every manager: at once, after a change of the keys, and periodically. It may be repeated and interrupted.
     ///
     /// It waits for as long as you hold a guard under a retiring DEK, such as that of an uninstalled snapshot.
     ///
@@ -261,7 +272,7 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
         self.shared.backup_without_attachments(path).await
     }
 
-    /// Stops openraft, and records the audit file's position. The locks of the store, the key file
+    /// Stops openraft and the maintenance, and records the audit file's position. The locks of the store, the key file
     /// and the audit file are released soon after the last handle is dropped. Opening them
     /// again in this process [waits for that](nodeseal_raft::Log).
     ///
@@ -269,6 +280,7 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     ///
     /// Returns an error if the store fails, or if a task of openraft panicked.
     pub async fn stop(self) -> io::Result<()> {
+        self.shared.end_maintenance();
         self.raft().shutdown().await.map_err(|e| io::Error::other(e.to_string()))?;
         self.shared.await_readers().await;
         self.shared.close().await

@@ -42,7 +42,7 @@ pub use import::Import;
 pub use leader::LeaderParts;
 pub use log::{LogReader, LogStore};
 pub use machine::{SnapshotBuilder, StateMachine};
-pub use manager::{ClusterTypes, Forward, Manager, write_as_leader};
+pub use manager::{ClusterTypes, Forward, Manager, config, write_as_leader};
 #[cfg(feature = "json")]
 pub use nodeseal_raft::Json;
 pub use nodeseal_raft::format::MAX_SNAPSHOT_META;
@@ -50,7 +50,7 @@ pub use nodeseal_raft::machine::{
     Application, AsyncReplica, ClusterCommand, ClusterOutcome, Reply, restart_audit,
 };
 pub use nodeseal_raft::manager::ManagerError;
-pub use nodeseal_raft::{Encoding, Settings, SnapshotReader, Transfer, accept_loss};
+pub use nodeseal_raft::{Encoding, Settings, SnapshotReader, Transfer, accept_loss, unlock};
 pub use rejoin::Rejoin;
 pub use restore::{restore, restore_with};
 pub use snapshot::Snapshots;

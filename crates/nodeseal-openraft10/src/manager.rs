@@ -6,13 +6,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nodeseal::Store;
 use nodeseal::cluster::{
     BackupInfo, Cluster, Duty, Engine, KeyIntent, NotDispatched, Outcome, Replica, Request,
     Unopened,
 };
 use nodeseal::grant::{Assignment, NodeProgress};
 use nodeseal::id::NodeId;
+use nodeseal::{Keyring, Store};
 use nodeseal_raft::Transfer;
 use nodeseal_raft::machine::{Application, AsyncReplica, ClusterCommand, ClusterOutcome, Reply};
 use nodeseal_raft::manager::{Manager as Shared, ManagerError};
@@ -23,14 +23,18 @@ use openraft::{Config, Raft, RaftTypeConfig};
 use crate::{LogStore, Snapshots, StateMachine, Types, WithKeys};
 
 mod engine;
+mod node;
 
 use engine::Openraft;
 pub use engine::{ClusterTypes, Forward, write_as_leader};
+pub use node::config;
 
 /// A manager of a cluster: openraft on a node's store, with the cluster's secrets as its state
 /// machine. Clones are handles to the same instance.
 ///
-/// Every call can be made on every manager. Changes are forwarded to the leader, and have been
+/// [`Manager::open`] and [`Manager::open_with`] start a node, and keep it maintained.
+///
+/// Every call but [`Manager::write`] can be made on every manager. Changes are forwarded to the leader, and have been
 /// applied on this node when the call returns.
 ///
 /// A call whose command has no outcome within [a minute](Manager::with_deadline) fails with
@@ -65,8 +69,8 @@ where
     C: Types<D = ClusterCommand, R = ClusterOutcome>,
     F: RaftNetworkFactory<C, Network: NetSnapshot<C, SnapshotData = Transfer>> + Forward<C> + Clone,
 {
-    /// Starts the node `id` on its store. `audit` is the path of its audit file, which is created
-    /// on first start.
+    /// Starts the node `id` on its store, like [`Manager::open`], but leaves [`Manager::maintain`] to you. `audit` is the
+    /// path of its audit file, which is created on first start.
     ///
     /// Only openraft may use the store. If [`Store::accepted`] is not empty, run
     /// [`Rejoin`](crate::Rejoin) first.
@@ -97,8 +101,8 @@ where
     F: RaftNetworkFactory<C, Network: NetSnapshot<C, SnapshotData = Transfer>> + Forward<C> + Clone,
     A: Application,
 {
-    /// Like [`Manager::start`], with your own state machine inside a [`WithKeys`]. `examples/own-state-machine` is a
-    /// complete program.
+    /// Like [`Manager::start`], with your own state machine inside a [`WithKeys`]. It writes no key command by itself, so a
+    /// cluster that is moving in uses it in place of [`Manager::open_with`].
     ///
     /// # Errors
     ///
@@ -144,6 +148,13 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     #[must_use]
     pub fn snapshots(&self) -> Snapshots<C> {
         Snapshots::new(self.shared.replica().snapshots())
+    }
+
+    /// Returns the node's keyring, for its attachments and for [`NodeDir::enroll`](nodeseal::NodeDir::enroll). A clone
+    /// keeps the key file locked.
+    #[must_use]
+    pub fn keyring(&self) -> &Keyring {
+        self.shared.keyring()
     }
 
     /// Returns this node's current cluster state without waiting. It may lack recently acknowledged
@@ -199,8 +210,8 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     }
 
     /// Runs the routine [maintenance](Shared::maintain) of the cluster and of this node, and returns the payloads that
-    /// do not open. Call it on every manager: after its start, after a change of the keys, and periodically, for
-    /// example every minute. It may be repeated and interrupted.
+    /// do not open. [`Manager::open`] and [`Manager::open_with`] run it for you. After another start, call it on
+    /// every manager: at once, after a change of the keys, and periodically. It may be repeated and interrupted.
     ///
     /// It waits for as long as you hold a guard under a retiring DEK, such as that of an uninstalled snapshot.
     ///
@@ -260,7 +271,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         self.shared.backup_without_attachments(path).await
     }
 
-    /// Stops openraft, and records the audit file's position. The locks of the store, the key file
+    /// Stops openraft and the maintenance, and records the audit file's position. The locks of the store, the key file
     /// and the audit file are released soon after the last handle is dropped. Opening them
     /// again in this process [waits for that](nodeseal_raft::Log).
     ///
@@ -271,6 +282,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     ///
     /// Returns an error if the store fails, or if openraft's shutdown does.
     pub async fn stop(self) -> io::Result<()> {
+        self.shared.end_maintenance();
         self.raft().shutdown().await.map_err(|e| io::Error::other(e.to_string()))?;
         self.shared.await_readers().await;
         self.shared.close().await

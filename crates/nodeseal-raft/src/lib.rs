@@ -20,6 +20,7 @@ mod json;
 mod log;
 pub mod machine;
 pub mod manager;
+mod node_dir;
 mod read;
 mod rejoin;
 mod settings;
@@ -35,6 +36,9 @@ pub use import::Import;
 #[cfg(feature = "json")]
 pub use json::Json;
 pub use log::{Ends, Log};
+#[doc(hidden)]
+pub use node_dir::open_log;
+pub use node_dir::unlock;
 pub use rejoin::{Rejoin, accept_loss};
 pub use settings::Settings;
 pub use snapshot::{Snapshot, SnapshotReader, Snapshots, Transfer};

@@ -6,6 +6,8 @@ mod consensus;
 mod error;
 mod keys;
 mod members;
+mod own;
+mod timer;
 
 use core::future::Future;
 use core::pin::pin;
@@ -14,6 +16,7 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use nodeseal::Keyring;
 use nodeseal::cluster::{Outcome, Request, Unopened};
 
 pub use consensus::{Consensus, Written};
@@ -63,6 +66,7 @@ pub struct Manager<E> {
     engine: E,
     replica: AsyncReplica,
     deadline: Duration,
+    running: timer::Running,
 }
 
 /// The policy for retrying a write.
@@ -77,7 +81,7 @@ impl<E> Manager<E> {
     /// Creates a manager from a running engine, and the replica that its state machine applies entries to.
     #[must_use]
     pub const fn new(engine: E, replica: AsyncReplica) -> Self {
-        Self { engine, replica, deadline: DEADLINE }
+        Self { engine, replica, deadline: DEADLINE, running: None }
     }
 
     /// Sets how long a call waits for a command before it fails with [`ManagerError::OutcomeUnknown`]. The default is a
@@ -102,6 +106,12 @@ impl<E> Manager<E> {
     #[must_use]
     pub const fn replica(&self) -> &AsyncReplica {
         &self.replica
+    }
+
+    /// Returns the node's keyring. A clone keeps the key file locked.
+    #[must_use]
+    pub fn keyring(&self) -> &Keyring {
+        self.replica.store().keyring()
     }
 
     /// Records the audit file's position, once the engine has stopped.
@@ -204,7 +214,7 @@ impl<E: Consensus> Manager<E> {
 
     /// Runs this node's local maintenance.
     async fn upkeep(&self) -> io::Result<()> {
-        if self.replica.upkeep(self.replica.is_wrapped).await? {
+        if self.replica.upkeep(self.replica.is_wrapped()).await? {
             return Ok(());
         }
         // A new snapshot spares a leak the copy of the old one. The leaked DEK must go even if the engine builds none.
@@ -257,7 +267,7 @@ impl<E: Consensus> Manager<E> {
 
     /// Only a wrapped cluster gets labels and stand-ins: other programs do not expect them among their nodes.
     fn due_for_members(&self, is_changing: bool) -> io::Result<Option<Request>> {
-        if !self.replica.is_wrapped {
+        if !self.replica.is_wrapped() {
             return Ok(None);
         }
         Members::of(&self.engine, &self.replica)?.due(is_changing)

@@ -2,8 +2,8 @@
 
 use super::FormatError;
 
-/// The encoding in which a node stores commands and nodes' data. It changes nothing on the network. Choose the same one on
-/// every node, including those that join later.
+/// The encoding in which a node stores commands and nodes' data. It changes nothing on the network. Declare it as
+/// [`Application::ENCODING`](crate::machine::Application::ENCODING), or record the same one on every node.
 ///
 /// # Examples
 ///
@@ -29,7 +29,7 @@ pub enum Encoding {
     /// `None`.
     ///
     /// A command that does not read back, such as one with a NaN or 128 levels, or that takes more than 64 MiB, is not
-    /// stored and stops the leader. [`Json::new`](crate::Json::new) finds those before you propose them.
+    /// stored and stops the leader. An adapter's `Manager::write` refuses those, and so does [`Json::new`](crate::Json::new).
     ///
     /// # Security
     ///

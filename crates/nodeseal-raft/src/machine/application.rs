@@ -6,7 +6,7 @@ use nodeseal::secret::SecretBytes;
 use serde::{Deserialize, Serialize};
 
 use super::{ClusterCommand, ClusterOutcome};
-use crate::Data;
+use crate::{Data, Encoding};
 
 /// An application's own state machine, in memory or on disk, which a [`WithKeys`](super::WithKeys) wraps.
 ///
@@ -71,13 +71,17 @@ use crate::Data;
 /// }
 /// ```
 pub trait Application: Send + 'static {
-    /// The engine's command, with one variant for a [`ClusterCommand`]. That one controls the keys, so never take this
-    /// type from a client.
+    /// The engine's command, with one variant for a [`ClusterCommand`]. That one controls the keys. An adapter's
+    /// `Manager::write` refuses it, but the engine's own calls do not.
     type Command: Data + From<ClusterCommand>;
     /// The answer to one of the application's own commands.
     type Reply: Send + 'static;
     /// The state at one moment, such as a clone, a checkpoint or an owned read transaction.
     type Snapshot: Send + 'static;
+
+    /// The encoding of new entries and snapshots. Every start records it, so no node lacks it. `None` keeps what the store
+    /// has, which is postcard in a new one.
+    const ENCODING: Option<Encoding> = None;
 
     /// Returns the content of the cluster's variant, and `None` for every other.
     fn cluster_command(command: &Self::Command) -> Option<&ClusterCommand>;

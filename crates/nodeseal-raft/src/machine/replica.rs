@@ -1,5 +1,6 @@
 //! An async interface to the cluster's replica.
 
+use core::any::Any;
 use core::fmt;
 use std::convert::Infallible;
 use std::future::{pending, poll_fn};
@@ -30,6 +31,9 @@ const TURN: Duration = Duration::from_millis(200);
 /// The pause after a snapshot that did not fit. Each attempt fills the disk for a moment, in which other writes fail.
 const BACK_OFF: Duration = Duration::from_secs(60);
 
+/// Returns `true` for one of the application's own commands.
+pub(crate) type IsOwn = fn(&dyn Any) -> bool;
+
 /// The cluster's [`Replica`] on a node, paired with the [`Log`] that its commands come from. Clones
 /// are handles to the same instance.
 ///
@@ -51,8 +55,8 @@ pub struct AsyncReplica {
     /// It may hold the store, so it is dropped before the threads, which close that.
     replica: Arc<Replica<Engine>>,
     pub(super) threads: Threads,
-    /// It belongs to a [`WithKeys`](super::WithKeys).
-    pub(crate) is_wrapped: bool,
+    /// It is there if the replica belongs to a [`WithKeys`](super::WithKeys).
+    pub(crate) is_own: Option<IsOwn>,
     turns: Turns,
     asking: Asking,
     /// The time at which a snapshot last did not fit on the disk.
@@ -67,22 +71,22 @@ impl AsyncReplica {
     ///
     /// Fails like [`Replica::for_store`].
     pub async fn open<N: NodeId>(log: &Log<N>, audit: impl Into<PathBuf>) -> io::Result<Self> {
-        Self::open_as(log.threads.clone(), audit.into(), false).await
+        Self::open_as(log.threads.clone(), audit.into(), None).await
     }
 
     pub(super) async fn open_as(
         threads: Threads,
         audit: PathBuf,
-        is_wrapped: bool,
+        is_own: Option<IsOwn>,
     ) -> io::Result<Self> {
-        let opened = threads.run(move |store| match is_wrapped {
-            true => Replica::beside_application(store, audit),
-            false => Replica::for_store(store, audit),
+        let opened = threads.run(move |store| match is_own {
+            Some(_) => Replica::beside_application(store, audit),
+            None => Replica::for_store(store, audit),
         });
         let replica = Arc::new(opened.await?.map_err(io_error)?);
         replica.closes_late();
         let (turns, asking) = (Turns::new(AT_ONCE), Asking::default());
-        Ok(Self { replica, threads, is_wrapped, turns, asking, full_at: Arc::default() })
+        Ok(Self { replica, threads, is_own, turns, asking, full_at: Arc::default() })
     }
 
     /// Returns this node's current cluster state without waiting.
@@ -95,6 +99,19 @@ impl AsyncReplica {
     #[must_use]
     pub fn snapshots(&self) -> Snapshots {
         Snapshots::new(self.threads.clone())
+    }
+
+    pub(crate) fn store(&self) -> &Store {
+        self.threads.store()
+    }
+
+    pub(crate) const fn is_wrapped(&self) -> bool {
+        self.is_own.is_some()
+    }
+
+    /// Returns a token that counts as a reader, for a task that a stop has to wait for.
+    pub(crate) fn reader(&self) -> Arc<()> {
+        Arc::clone(self.threads.readers())
     }
 
     /// Returns `true` while a task of the engine has a [reader](Log::reader) of the log.

@@ -1,5 +1,6 @@
 //! An application's state machine, with the cluster's keys beside it.
 
+use core::any::Any;
 use core::fmt;
 use std::io::{self, Seek};
 use std::path::PathBuf;
@@ -73,7 +74,7 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
                 "`Application::cluster_command` must return what `From` has wrapped",
             ));
         }
-        Self::check_variant(Encoding::of(log.threads.store())?)?;
+        Self::check_variant(A::ENCODING.unwrap_or(Encoding::of(log.threads.store())?))?;
         if log.threads.store().meta(RESTORING).is_some() {
             return Err(invalid(
                 "the restore was interrupted: remove this node's files, and repeat it",
@@ -98,7 +99,13 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
                  node's: move the application's files aside, and the next start rebuilds them",
             ));
         }
-        let replica = AsyncReplica::open_as(log.threads.clone(), audit.into(), true).await?;
+        if let Some(encoding) = A::ENCODING {
+            log.threads.run(move |store| encoding.record(store)).await??;
+        }
+        let is_own =
+            |it: &dyn Any| it.downcast_ref().is_some_and(|it| A::cluster_command(it).is_none());
+        let replica =
+            AsyncReplica::open_as(log.threads.clone(), audit.into(), Some(is_own)).await?;
         let application = Some(Mutex::new(application));
         let mut machine = Self { keys: Machine::empty(replica), application };
         if let Some(snapshot) = snapshot {

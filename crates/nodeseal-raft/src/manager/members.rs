@@ -27,7 +27,7 @@ pub(super) struct Members<'a> {
 
 impl<'a> Members<'a> {
     pub(super) fn of(engine: &impl Consensus, replica: &'a AsyncReplica) -> io::Result<Self> {
-        let known = engine.members().or_else(|| (!replica.is_wrapped).then(Default::default));
+        let known = engine.members().or_else(|| (!replica.is_wrapped()).then(Default::default));
         let (me, all) =
             known.ok_or_else(|| io::Error::other("`WithKeys` needs `Consensus::members`"))?;
         let view = replica.view();
@@ -118,7 +118,7 @@ impl<'a> Members<'a> {
             duties.push(Duty::Maintain);
         }
         let mut silent = Vec::new();
-        if self.replica.is_wrapped {
+        if self.replica.is_wrapped() {
             silent.extend(self.silent().map(String::as_str));
         } else if self.reports().count() + usize::from(self.own().is_none()) < self.all.len() {
             // Without labels, only the number of reports is known.

@@ -20,3 +20,4 @@ mod release;
 mod storage;
 #[cfg(feature = "json")]
 mod syncs;
+mod timer;

@@ -248,6 +248,8 @@ macro_rules! engine {
 }
 
 #[macro_use]
+mod node_dir;
+#[macro_use]
 mod restarts;
 mod nine;
 mod ten;

@@ -17,6 +17,8 @@ pub const FILE: &str = "/rows";
 pub enum Command {
     Add(Json<String>),
     Keys(ClusterCommand),
+    /// postcard cannot read it back.
+    Any(serde_json::Value),
 }
 
 pub fn add(row: &str) -> Command {
@@ -81,6 +83,7 @@ impl Application for Rows {
         let added = commands.into_iter().map(|(_, command)| match command {
             Command::Add(row) if *row == "fails" => Err(io::Error::other("a planted failure")),
             Command::Add(row) => Ok(row.into_inner()),
+            Command::Any(value) => Ok(value.to_string()),
             Command::Keys(_) => panic!("the application has got the cluster's keys"),
         });
         let added = added.collect::<io::Result<Vec<_>>>()?;

@@ -177,3 +177,48 @@ async fn a_variant_that_json_cannot_hold_fails_the_start() {
         assert_eq!(started.is_ok(), encoding == Encoding::Postcard);
     }
 }
+
+/// An application without commands of its own.
+struct Declared;
+
+impl Application for Declared {
+    type Command = ClusterCommand;
+    type Reply = ();
+    type Snapshot = ();
+
+    const ENCODING: Option<Encoding> = Some(Encoding::Json);
+
+    fn cluster_command(keys: &ClusterCommand) -> Option<&ClusterCommand> {
+        Some(keys)
+    }
+
+    fn applied(&mut self) -> io::Result<Option<u64>> {
+        Ok(None)
+    }
+
+    fn apply(&mut self, _: Vec<(u64, ClusterCommand)>, _: u64) -> io::Result<Vec<()>> {
+        Ok(Vec::new())
+    }
+
+    fn snapshot(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn save((): (), _: &mut dyn Write) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn load(&mut self, _: &mut dyn Read, _: u64) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn a_start_records_the_declared_encoding() {
+    let store = store(&SimFs::new()).unwrap();
+    let log = Log::new(store.clone()).unwrap();
+    WithKeys::<u64, (), _>::start(&log, "/audit.log", Declared).await.unwrap();
+    let entry = format::Entry::<_, (), _> { id: id(5, 1), payload: Payload::Normal(7_u8) };
+    log.append([entry], drop).await.unwrap();
+    assert_eq!(store.entry(1).unwrap().unwrap().1.expose()[0], 2);
+}

@@ -19,6 +19,7 @@ type Manager = adapter::Manager<Types, Network>;
 type Sent<T, E = RaftError<u64>> = Result<T, RPCError<u64, raft::BasicNode, E>>;
 
 engine!();
+node_dir!();
 restarts!();
 
 impl Link {

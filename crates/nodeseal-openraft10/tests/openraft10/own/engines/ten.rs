@@ -16,6 +16,7 @@ raft::declare_raft_types!(
 type Manager = adapter::Manager<Types, Network, WithKeys<Types, Rows>>;
 
 engine!();
+node_dir!();
 restarts!();
 
 fn down(error: impl std::error::Error + 'static) -> Unreachable<Types> {

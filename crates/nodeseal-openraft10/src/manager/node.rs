@@ -1,0 +1,158 @@
+//! A node's start from its directory, with its maintenance, and the application's writes.
+
+use std::io;
+use std::sync::Arc;
+
+use nodeseal::{Keyring, NodeDir};
+use nodeseal_raft::machine::{Application, ClusterCommand, ClusterOutcome, Reply};
+use nodeseal_raft::{Transfer, open_log};
+use openraft::Config;
+use openraft::errors::{ClientWriteError, RaftError};
+use openraft::network::{NetSnapshot, RaftNetworkFactory};
+use openraft::storage::RaftStateMachine;
+use openraft::type_config::TypeConfigExt;
+
+use super::{ClusterTypes, Forward, Manager};
+use crate::{Types, WithKeys};
+
+/// Returns openraft's defaults with longer timeouts. Its own are too short for entries and snapshots that wait for an
+/// fsync.
+///
+/// # Examples
+///
+/// ```
+/// let config = openraft::Config { cluster_name: "prod".into(), ..nodeseal_openraft10::config() }.validate()?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[must_use]
+pub fn config() -> Config {
+    Config {
+        heartbeat_interval: 150,
+        election_timeout_min: 600,
+        election_timeout_max: 1200,
+        install_snapshot_timeout: 10_000,
+        ..Config::default()
+    }
+}
+
+impl<C, F> Manager<C, F>
+where
+    C: Types<D = ClusterCommand, R = ClusterOutcome>,
+    F: RaftNetworkFactory<C, Network: NetSnapshot<C, SnapshotData = Transfer>> + Forward<C> + Clone,
+{
+    /// Opens the log in `dir`, starts the node `id` on it, and spawns its maintenance on openraft's runtime.
+    ///
+    /// [`Manager::maintain`] then runs at once, soon after each change of the keys, and every minute, with the default
+    /// deadline. Lasting failures are [alerts](nodeseal::Alert), and so is any end of openraft but [`Manager::stop`].
+    /// Dropping the last clone of the manager also shuts openraft down, so that it never runs unmaintained.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal_openraft10::{ClusterCommand, ClusterOutcome, Forward, Manager, Transfer, Types};
+    /// # use openraft::{RaftNetworkFactory, network::NetSnapshot};
+    /// # async fn start<C, F>(dir: nodeseal::NodeDir, network: F) -> Result<(), Box<dyn std::error::Error>>
+    /// # where C: Types<D = ClusterCommand, R = ClusterOutcome, NodeId = u64>,
+    /// # F: RaftNetworkFactory<C, Network: NetSnapshot<C, SnapshotData = Transfer>> + Forward<C> + Clone {
+    /// use nodeseal_openraft10::{config, unlock};
+    ///
+    /// let keyring = unlock(&dir, None).await?;
+    /// let manager = Manager::<C, _>::open(1, config().into(), network, &dir, keyring).await?;
+    /// manager.stop().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`NodeDir::open`] and [`Manager::start`].
+    pub async fn open(
+        id: C::NodeId,
+        config: Arc<Config>,
+        network: F,
+        dir: &NodeDir,
+        keyring: Keyring,
+    ) -> io::Result<Self> {
+        let store = open_log(dir, keyring).await?;
+        Ok(Self::start(id, config, network, store, dir.audit_path()).await?.maintained(dir))
+    }
+}
+
+impl<C, F, A> Manager<C, F, WithKeys<C, A>>
+where
+    C: Types<D = A::Command, R = Reply<A::Reply>>,
+    F: RaftNetworkFactory<C, Network: NetSnapshot<C, SnapshotData = Transfer>> + Forward<C> + Clone,
+    A: Application,
+{
+    /// Like [`Manager::open`], with your own state machine inside a [`WithKeys`](crate::WithKeys).
+    /// `examples/own-state-machine` is a complete program.
+    ///
+    /// The maintenance writes the cluster's keys to the log. **While any member has not moved in, use
+    /// [`Manager::start_with`]**, or that member would store them in plaintext.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`NodeDir::open`] and [`Manager::start_with`].
+    pub async fn open_with(
+        id: C::NodeId,
+        config: Arc<Config>,
+        network: F,
+        dir: &NodeDir,
+        keyring: Keyring,
+        application: A,
+    ) -> io::Result<Self> {
+        let (store, audit) = (open_log(dir, keyring).await?, dir.audit_path());
+        Ok(Self::start_with(id, config, network, store, audit, application).await?.maintained(dir))
+    }
+}
+
+impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
+    /// Writes one of your application's own commands, and returns its reply. No command that passes can control the keys,
+    /// or stop the leader by its size or its encoding. One that makes [`Application::apply`] fail still stops the nodes.
+    ///
+    /// Call it on the leader. Like openraft's `client_write`, it neither forwards nor has a deadline. Your network must
+    /// carry the command within openraft's timeout for an append, so limit your clients to what it can.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal_openraft10::*;
+    /// # async fn put<C, F, S>(manager: Manager<C, F, S>, command: C::D) -> std::io::Result<()>
+    /// # where C: ClusterTypes<R = Reply<String>>, F: Forward<C>, S: openraft::storage::RaftStateMachine<C> {
+    /// match manager.write(command).await? {
+    ///     Ok(reply) => println!("{reply}"),
+    ///     Err(error) => println!("ask the leader: {error}"),
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Fails with `InvalidInput`, and proposes nothing, for the cluster's variant, for a command that does not read back
+    /// in the log's encoding, and for one of 16 MiB or more. The inner error is openraft's, and may name the leader.
+    pub async fn write<R>(
+        &self,
+        command: C::D,
+    ) -> io::Result<Result<R, RaftError<C, ClientWriteError<C>>>>
+    where
+        C: Types<R = Reply<R>>,
+    {
+        let command = self.shared.check_own(command)?;
+        match self.raft().client_write(command).await {
+            Ok(written) => {
+                let reply = written.data.into_own().map(Ok);
+                reply.ok_or_else(|| io::Error::other("the reply is not the application's"))
+            }
+            Err(error) => Ok(Err(error)),
+        }
+    }
+
+    fn maintained(mut self, dir: &NodeDir) -> Self
+    where
+        F: Clone + 'static,
+    {
+        let raft = self.raft().clone();
+        let shut_down = async move { drop(raft.shutdown().await) };
+        drop(C::spawn(self.shared.maintenance(dir.clone(), shut_down)));
+        self
+    }
+}

@@ -1,0 +1,203 @@
+//! Managers that start from a `NodeDir`.
+
+macro_rules! node_dir {
+    () => {
+        mod from_a_directory {
+            use std::sync::mpsc::{Receiver, channel};
+
+            use nodeseal::keyring::Way;
+            use nodeseal::{Alert, Identity, NodeDir, Reason};
+
+            use super::*;
+
+            struct Group {
+                network: Network,
+                dirs: Vec<NodeDir>,
+                key: UnlockKey,
+                alerts: Receiver<Alert>,
+            }
+
+            async fn until(holds: impl AsyncFn() -> bool) {
+                let wait = async {
+                    while !holds().await {
+                        tokio::time::sleep(Duration::from_millis(20)).await;
+                    }
+                };
+                tokio::time::timeout(Duration::from_secs(120), wait).await.unwrap();
+            }
+
+            impl Group {
+                fn made(nodes: u64) -> Self {
+                    let (key, (sender, alerts)) = (UnlockKey::generate().unwrap(), channel());
+                    let dirs = Vec::from_iter((1..=nodes).map(|id| {
+                        let (me, sender) =
+                            (Identity::new("prod", &format!("m{id}")), sender.clone());
+                        let on_alert = move |alert| drop(sender.send(alert));
+                        let dir = NodeDir::new(at(&SimFs::new(), "/"), me.unwrap(), on_alert);
+                        dir.create(Protector::unlock_key(&key), &[]).unwrap();
+                        dir
+                    }));
+                    Self { network: Network(Arc::default(), 0), dirs, key, alerts }
+                }
+
+                async fn keyring(&self, id: u64) -> (&NodeDir, Keyring) {
+                    let dir = &self.dirs[usize::try_from(id).unwrap() - 1];
+                    let key = Way::read_saved(self.key.to_text().as_bytes()).unwrap();
+                    (dir, adapter::unlock(dir, Some(key)).await.unwrap())
+                }
+
+                async fn open(&self, id: u64, rows: Rows) -> Manager {
+                    let ((dir, keyring), network) = (self.keyring(id).await, self.network.clone());
+                    let config = adapter::config().validate().unwrap().into();
+                    Manager::open_with(id, config, network, dir, keyring, rows).await.unwrap()
+                }
+
+                async fn open_all(&self) -> Vec<Manager> {
+                    for id in (1..).take(self.dirs.len()) {
+                        let manager = self.open(id, Rows::default()).await;
+                        self.network.0.lock().unwrap().insert(id, manager);
+                    }
+                    let all = self.network.0.lock().unwrap().clone();
+                    all[&1].initialize_all(all.keys().copied()).await;
+                    all.into_values().collect()
+                }
+            }
+
+            trait Founder {
+                async fn initialize_all(&self, ids: impl Iterator<Item = u64>);
+            }
+
+            impl Founder for Manager {
+                async fn initialize_all(&self, ids: impl Iterator<Item = u64>) {
+                    let members =
+                        BTreeMap::from_iter(ids.map(|id| (id, raft::BasicNode::default())));
+                    self.raft().initialize(members).await.unwrap();
+                    self.sync().await.unwrap();
+                }
+            }
+
+            async fn write(all: &[Manager], row: &str) {
+                until(async || {
+                    for manager in all {
+                        if manager.write(add(row)).await.unwrap().is_ok_and(|reply| reply == row) {
+                            return true;
+                        }
+                    }
+                    false
+                })
+                .await;
+            }
+
+            /// Nothing here calls `maintain`.
+            #[tokio::test(flavor = "multi_thread")]
+            async fn a_leak_amid_rotations_by_age_ends_by_itself() {
+                let mut group = Group::made(3);
+                group.dirs = Vec::from_iter(
+                    group.dirs.drain(..).map(|dir| dir.rotate_after(Some(Duration::from_secs(2)))),
+                );
+                let all = group.open_all().await;
+                write(&all, "before").await;
+                until(async || all.iter().all(|it| it.view().payload_key().is_some())).await;
+                let first = all[0].view().payload_keys()[0].version;
+                all.iter().for_each(|it| _ = it.keyring().rotate_dek(Reason::Age).unwrap());
+                let (second, third) =
+                    (UnlockKey::generate().unwrap(), UnlockKey::generate().unwrap());
+                let change = async |intent: KeyIntent, left: &[Duty]| {
+                    until(async || all[1].change_keys("alice", &intent).await.is_ok()).await;
+                    for manager in &all {
+                        manager.sync().await.unwrap();
+                        let duties = async || manager.duties().await.unwrap();
+                        until(async || duties().await.iter().all(|it| left.contains(it))).await;
+                    }
+                };
+                change(KeyIntent::leak(&second), &[Duty::ChangeUnlockKey]).await;
+                change(KeyIntent::rotate(&third), &[Duty::ConfirmUnlockKey, Duty::ChangeUnlockKey])
+                    .await;
+                change(KeyIntent::confirm(&third), &[]).await;
+                assert!(all[1].view().payload_keys().iter().all(|key| key.version > first));
+                group.key = third;
+                write(&all, "after").await;
+                all[2].sync().await.unwrap();
+                group.network.0.lock().unwrap().clear();
+                for manager in all {
+                    manager.stop().await.unwrap();
+                }
+                let rows = Rows::default();
+                group.open(3, rows.clone()).await.stop().await.unwrap();
+                assert_eq!(
+                    BTreeSet::from_iter(rows.all()),
+                    ["after", "before"].map(String::from).into()
+                );
+                assert!(group.alerts.try_recv().is_err());
+            }
+
+            #[tokio::test]
+            async fn only_the_start_with_maintenance_writes_a_key_command() {
+                let group = Group::made(1);
+                let ((dir, keyring), network) = (group.keyring(1).await, group.network.clone());
+                let (store, config) = (dir.open(&keyring).unwrap(), adapter::config().into());
+                let moving = Manager::start_with(
+                    1,
+                    config,
+                    network,
+                    store,
+                    dir.audit_path(),
+                    Rows::default(),
+                );
+                let moving = moving.await.unwrap();
+                moving
+                    .raft()
+                    .initialize(BTreeMap::from([(1, raft::BasicNode::default())]))
+                    .await
+                    .unwrap();
+                write(std::slice::from_ref(&moving), "row").await;
+                // The same cluster with the maintenance gets its keys meanwhile.
+                let maintained = Group::made(1);
+                let other = maintained.open_all().await;
+                until(async || other[0].view().payload_key().is_some()).await;
+                assert!(
+                    moving.view().lock_record().is_none() && moving.view().payload_key().is_none()
+                );
+            }
+
+            #[tokio::test]
+            async fn a_stop_or_a_drop_frees_the_files_without_an_alert() {
+                let group = Group::made(1);
+                group.open(1, Rows::default()).await.initialize_all(1..=1).await;
+                for count in 0..6 {
+                    let rows = Rows::default();
+                    let manager = [group.open(1, rows.clone()).await];
+                    write(&manager, "row").await;
+                    assert_eq!(rows.all().len(), count + 1);
+                    let [manager] = manager;
+                    if count % 2 == 0 {
+                        manager.stop().await.unwrap();
+                    }
+                }
+                assert!(group.alerts.try_recv().is_err());
+            }
+
+            #[tokio::test(flavor = "multi_thread")]
+            async fn a_dead_engine_is_an_alert() {
+                let group = Group::made(1);
+                let all = group.open_all().await;
+                assert!(all[0].write(add("fails")).await.unwrap().is_err());
+                let alert = group.alerts.recv_timeout(Duration::from_secs(60));
+                assert!(matches!(alert, Ok(Alert::Stopped(_))), "{alert:?}");
+            }
+
+            #[tokio::test(flavor = "multi_thread")]
+            async fn no_command_that_passes_controls_the_keys_or_stops_the_leader() {
+                let group = Group::made(1);
+                let all = group.open_all().await;
+                // It is just small enough for a `Json`.
+                let large = add(&"x".repeat((16 << 20) - 8));
+                for command in [ClusterCommand::default().into(), Command::Any(json!(1)), large] {
+                    let refused = all[0].write(command).await.unwrap_err();
+                    assert_eq!(refused.kind(), io::ErrorKind::InvalidInput, "{refused}");
+                }
+                write(&all, "row").await;
+            }
+        }
+    };
+}

@@ -1,0 +1,130 @@
+//! The task that maintains a manager, and reports what an operator must know.
+
+use core::future::Future;
+use core::pin::pin;
+use std::io;
+use std::time::{Duration, Instant};
+
+use futures_channel::mpsc::{UnboundedSender, unbounded};
+use futures_util::future::{Either, select};
+use futures_util::stream::StreamExt;
+use nodeseal::{Alert, NodeDir};
+
+use super::{Consensus, Manager, ManagerError};
+use crate::node_dir::alert;
+
+const EVERY: Duration = Duration::from_secs(60);
+/// The time between two looks at whether the keys have changed.
+const LOOK: Duration = Duration::from_secs(1);
+/// The number of consecutive failures that elections can explain, and the pause after each.
+const ROUTINE: u32 = 2;
+const RETRY: Duration = Duration::from_secs(5);
+/// The least time between two alerts of the maintenance.
+const QUIET: Duration = Duration::from_secs(15 * 60);
+/// The time between two questions to the engine. A wait for its end would be woken by every entry.
+const POLL: Duration = Duration::from_millis(500);
+
+/// The caller's handles share it, and the task ends when it is closed. Nothing is ever sent.
+pub(super) type Running = Option<UnboundedSender<()>>;
+
+impl<E: Consensus + Clone + Send> Manager<E> {
+    /// Returns the task that maintains this node. It ends with the engine, with [`Manager::end_maintenance`], or with the
+    /// last of this handle and its later clones. It then awaits `shut_down`, so that no engine runs unmaintained. It is
+    /// public for the adapters.
+    #[doc(hidden)]
+    pub fn maintenance<S: Future<Output = ()> + Send>(
+        &mut self,
+        dir: NodeDir,
+        shut_down: S,
+    ) -> impl Future<Output = ()> + Send + use<E, S> {
+        let (own, (running, mut ended)) = (self.clone(), unbounded());
+        self.running = Some(running);
+        async move {
+            let reader = own.replica.reader();
+            let died = {
+                let (died, maintained) = (pin!(own.died()), pin!(own.keep_maintained(&dir)));
+                // In this order, so that a stop is not taken for a death.
+                match select(ended.next(), select(died, maintained)).await {
+                    Either::Right((Either::Left((error, _)), _)) => Some(error),
+                    _ => None,
+                }
+            };
+            shut_down.await;
+            drop((own, reader));
+            if let Some(error) = died {
+                alert(&dir, Alert::Stopped(error));
+            }
+        }
+    }
+}
+
+impl<E: Consensus> Manager<E> {
+    /// Ends the task from [`Manager::maintenance`], before the engine is shut down. It is public for the adapters.
+    #[doc(hidden)]
+    pub fn end_maintenance(&self) {
+        self.running.iter().for_each(UnboundedSender::close_channel);
+    }
+
+    async fn died(&self) -> io::Error {
+        loop {
+            match self.engine.leads().await {
+                Ok(_) => self.engine.sleep(POLL).await,
+                Err(error) => return error,
+            }
+        }
+    }
+
+    async fn keep_maintained(&self, dir: &NodeDir) {
+        let (mut failures, mut alerted, mut pause) = (0_u32, None::<Instant>, LOOK);
+        loop {
+            let done = self.maintain_in_time().await;
+            failures = if done.is_ok() { 0 } else { failures.saturating_add(1) };
+            let is_routine = (1..=ROUTINE).contains(&failures);
+            if let Err(error) = done
+                && !is_routine
+                && alerted.is_none_or(|at| at.elapsed() >= QUIET)
+            {
+                alerted = Some(Instant::now());
+                alert(dir, Alert::Maintenance(io::Error::other(error)));
+            }
+            match failures {
+                0 => pause = self.await_due(pause).await,
+                _ => self.engine.sleep(if is_routine { RETRY } else { EVERY }).await,
+            }
+        }
+    }
+
+    /// Waits for `pause`, and then until the maintenance is due, up to [`EVERY`] in all. Returns the next pause, which
+    /// grows while work is left over: each maintenance writes an entry.
+    async fn await_due(&self, pause: Duration) -> Duration {
+        self.engine.sleep(pause).await;
+        let mut waited = pause;
+        while waited < EVERY && !self.is_due().await.unwrap_or(true) {
+            self.engine.sleep(LOOK).await;
+            waited += LOOK;
+        }
+        if waited == pause && self.is_due().await.unwrap_or(true) {
+            EVERY.min(2 * pause)
+        } else {
+            LOOK
+        }
+    }
+
+    async fn is_due(&self) -> io::Result<bool> {
+        let leads = self.engine.leads().await?;
+        self.replica.on_store(move |replica, _| Ok(replica.maintenance_is_due(leads))).await
+    }
+
+    /// Like [`Manager::maintain`], but fails at the deadline without a leader, and for payloads that do not open.
+    async fn maintain_in_time(&self) -> Result<(), ManagerError> {
+        let _ = self.upkeep().await;
+        self.in_time(self.sync()).await?;
+        match self.maintain_synced().await?.len() {
+            0 => Ok(()),
+            count => Err(ManagerError::Failed(io::Error::new(
+                io::ErrorKind::InvalidData,
+                format!("{count} versions of secrets do not open: `maintain` returns them"),
+            ))),
+        }
+    }
+}
