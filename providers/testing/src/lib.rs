@@ -1,6 +1,7 @@
 //! A locked key file that the tests of all providers open.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod directory;
 mod python;
 pub mod release;
 
@@ -10,6 +11,7 @@ use std::time::Duration;
 use nodeseal::keyring::{Order, Provider, SlotKind, Tried, Way, WayError};
 use nodeseal::{Identity, Keyring, LockPolicy, Opened, Protector, UnlockKey};
 
+pub use directory::Directory;
 pub use python::python;
 
 /// The name under which the provider is enrolled.

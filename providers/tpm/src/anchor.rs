@@ -37,26 +37,26 @@ const TAKEN: &str = "the NV index is in use: choose another, or remove it with t
 ///
 /// ```no_run
 /// use std::sync::Arc;
-/// use std::time::Duration;
 ///
-/// use nodeseal::Keyring;
+/// use nodeseal::keyring::WayError;
+/// use nodeseal::{Keyring, NodeDir};
 /// use nodeseal_tpm::TpmAnchor;
 ///
 /// const TPM: &str = "device:/dev/tpmrm0";
-/// const PATIENCE: Duration = Duration::from_secs(30);
 ///
-/// /// Once, with the key file open.
-/// fn set_up(keyring: &Keyring) -> Result<(), Box<dyn std::error::Error>> {
+/// /// Once, with the keyring of the store that `NodeDir::create` returns.
+/// fn set_up(keyring: &Keyring) -> Result<(), WayError> {
 ///     let anchor = TpmAnchor::create(TPM, 0x0180_0123, keyring.epoch())?;
-///     keyring.attach_public("anchor", &anchor.to_bytes())?;
-///     Ok(keyring.set_anchor(Arc::new(anchor), PATIENCE)?)
+///     Ok(keyring.attach_public("anchor", &anchor.to_bytes())?)
 /// }
 ///
-/// /// At every later start, before a store is opened.
-/// fn start(keyring: &Keyring) -> Result<(), Box<dyn std::error::Error>> {
-///     let anchor = keyring.attachment("anchor").ok_or("the key file is older than its anchor")?;
-///     let anchor = TpmAnchor::from_bytes(TPM, anchor.expose())?;
-///     Ok(keyring.set_anchor(Arc::new(anchor), PATIENCE)?)
+/// /// Without a `NodeDir`, pass the anchor to `Keyring::set_anchor` before a store is opened.
+/// fn anchored(dir: NodeDir) -> NodeDir {
+///     dir.anchor(|keyring| {
+///         let missing = || WayError::Gone("the key file is older than its anchor".to_owned());
+///         let bytes = keyring.attachment("anchor").ok_or_else(missing)?;
+///         Ok(Arc::new(TpmAnchor::from_bytes(TPM, bytes.expose())?))
+///     })
 /// }
 /// ```
 ///

@@ -108,6 +108,10 @@ impl TpmProvider {
 }
 
 impl Provider for TpmProvider {
+    fn depends_on_boot(&self) -> bool {
+        true
+    }
+
     fn wrap(&self, context: &[u8], secret: &SecretKey) -> Result<Vec<u8>, WayError> {
         let pcrs = self.policy.pcrs()?;
         let mut tpm = Tpm::connect(&self.tcti, None)?;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use nodeseal::keyring::WayError;
 use nodeseal::secret::SecretKey;
-use nodeseal_provider_testing::{Node, PATIENCE};
+use nodeseal_provider_testing::{Directory, Node, PATIENCE};
 
 use plugin::Plugin;
 
@@ -49,6 +49,25 @@ fn a_slot_follows_the_rotation_of_the_key() {
     plugin.forget();
     let tried = node.open(&plugin.provider(), PATIENCE);
     assert!(matches!(tried.opened, Some(Ok(()))) && tried.enrolled.is_none(), "{tried:?}");
+}
+
+#[test]
+#[ignore = "needs python3 with venv, and PyPI"]
+fn a_node_dir_follows_a_rotation_and_starts_with_a_typed_key_while_the_plugin_is_frozen() {
+    let plugin = Plugin::start();
+    let node = Directory::made(plugin.provider());
+    plugin.rotate();
+    assert!(node.dir.check(node.start(false).unwrap().keyring()));
+    plugin.forget();
+    node.start(false).unwrap();
+    assert!(node.alerted().is_empty());
+
+    plugin.signal("STOP");
+    // The first start's drill is still waiting during the second.
+    node.start(true).unwrap();
+    node.start(true).unwrap();
+    plugin.signal("CONT");
+    node.start(false).unwrap();
 }
 
 #[test]

@@ -16,7 +16,7 @@ use cryptoki::object::{Attribute, KeyType, ObjectClass};
 use nodeseal::keyring::{Provider, WayError};
 use nodeseal::secret::{SecretBytes, SecretKey};
 use nodeseal_pkcs11::{PinRefusal, Pkcs11Provider};
-use nodeseal_provider_testing::{Node, PATIENCE};
+use nodeseal_provider_testing::{Directory, Node, PATIENCE};
 
 use hsm::{PIN, logged_in, other_user, with_softhsm};
 
@@ -57,6 +57,27 @@ fn a_newer_key_takes_the_place_of_the_old_one() {
         let tried = node.open(&hsm.provider(), PATIENCE);
         assert!(matches!(tried.opened, Some(Ok(()))), "{tried:?}");
         assert!(tried.enrolled.is_none(), "{tried:?}");
+    });
+}
+
+#[test]
+#[ignore = "needs SoftHSM"]
+fn a_node_dir_follows_a_new_key_only_by_a_check() {
+    with_softhsm("a_node_dir_follows_a_new_key_only_by_a_check", |hsm| {
+        let handle = hsm.on("t", PIN);
+        handle.generate_key().unwrap();
+        let [checked, restarted] = [(); 2].map(|()| Directory::made(hsm.provider()));
+        let session = logged_in("t");
+        let old = session.find_objects(&[Attribute::Class(ObjectClass::SECRET_KEY)]).unwrap();
+        handle.generate_key().unwrap();
+        assert!(checked.dir.check(checked.start(false).unwrap().keyring()));
+        restarted.start(false).unwrap();
+
+        session.destroy_object(old[0]).unwrap();
+        checked.start(false).unwrap();
+        assert!(checked.alerted().is_empty() && restarted.start(false).is_err());
+        restarted.enroll(&restarted.start(true).unwrap()).unwrap();
+        restarted.start(false).unwrap();
     });
 }
 

@@ -4,6 +4,7 @@
 mod anchor;
 mod bus;
 mod device;
+mod node_dir;
 mod owner;
 mod policy;
 mod provider;
