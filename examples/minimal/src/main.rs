@@ -13,26 +13,28 @@ use network::{Network, Types};
 use nodeseal::cluster::{Labels, NewSecret, Request, TaskState};
 use nodeseal::grant::{AssignmentChange, NodeProgress, Reference};
 use nodeseal::id::{NodeId, SecretId, ServiceId, TaskId};
+use nodeseal::keyring::Way;
 use nodeseal::store::Options;
-use nodeseal::{Identity, Keyring, Protector, Store, UnlockKey};
-use openraft::Config;
+use nodeseal::{Identity, NodeDir, Protector, UnlockKey};
+use nodeseal_openraft::{config, unlock};
 
 type Manager = nodeseal_openraft::Manager<Types, Network>;
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let dir = tempfile::tempdir()?;
+    let root = tempfile::tempdir()?;
     let unlock_key = UnlockKey::generate()?; // an application shows it to the operator first
     let network = Network::default();
     let mut managers = Vec::new();
     for id in 1..=3 {
-        let store = create(dir.path(), id, &unlock_key)?;
-        managers.push(start(dir.path(), id, store, &network).await?);
+        let dir = node_dir(root.path(), id)?;
+        dir.create(Protector::unlock_key(&unlock_key), &[])?; // once, on the operator's command
+        managers.push(start(id, &dir, &unlock_key, &network).await?);
     }
     managers[0].raft().initialize(BTreeSet::from([1, 2, 3])).await?;
     for manager in &managers {
-        manager.maintain().await?;
+        manager.maintain().await?; // runs by itself, but this waits for the first payload key
     }
 
     // A secret, a service that uses it, and a task of the service on the worker w1.
@@ -58,47 +60,25 @@ async fn main() -> Result<()> {
     let any = &managers[0];
     any.propose("alice", key.add_version(&secret, 2, b"battery staple", true)?).await?;
     any.propose("alice", Request::refresh_task(task)).await?;
-    let store = open(dir.path(), 3, &unlock_key)?;
-    managers.push(start(dir.path(), 3, store, &network).await?);
+    managers.push(start(3, &node_dir(root.path(), 3)?, &unlock_key, &network).await?);
     for manager in &managers {
         check(manager, &worker, b"battery staple").await?;
     }
     Ok(())
 }
 
-/// Creates a manager's keys and store for its first start.
-fn create(dir: &Path, id: u64, key: &UnlockKey) -> Result<Store> {
-    let dir = dir.join(format!("m{id}"));
-    std::fs::create_dir(&dir)?;
-    let keyring = Keyring::create(dir.join("keys"), &me(id)?, Protector::unlock_key(key), &[])?;
-    Ok(Store::create(dir.join("log"), &keyring, Options::new("raft"))?)
+fn node_dir(root: &Path, id: u64) -> Result<NodeDir> {
+    let name = format!("m{id}");
+    let me = Identity::new("prod", &name)?;
+    let dir = NodeDir::new(root.join(name), me, |alert| eprintln!("{alert}"));
+    Ok(dir.log("log", || Options::new("raft")))
 }
 
-/// Opens the keys and the store from [`create`] on every later start.
-///
-/// If this fails, never create a new store in place of the old one, which may be on a volume that is not mounted: the
-/// manager could vote twice. A manager that lost its disk joins with a new id.
-fn open(dir: &Path, id: u64, key: &UnlockKey) -> Result<Store> {
-    let dir = dir.join(format!("m{id}"));
-    let keyring = Keyring::unlock(dir.join("keys"), &me(id)?, key)?;
-    Ok(Store::open(dir.join("log"), &keyring, Options::new("raft"))?)
-}
-
-fn me(id: u64) -> Result<Identity> {
-    Ok(Identity::new("prod", &format!("m{id}"))?)
-}
-
-/// Starts a manager on its store.
-async fn start(dir: &Path, id: u64, store: Store, network: &Network) -> Result<Manager> {
-    // Each entry waits for an fsync, and openraft's default timeouts are too short for that.
-    let config = Config {
-        heartbeat_interval: 150,
-        election_timeout_min: 600,
-        election_timeout_max: 1200,
-        ..Config::default()
-    };
-    let (config, audit) = (config.validate()?.into(), dir.join(format!("m{id}/audit.log")));
-    let manager = Manager::start(id, config, network.clone(), store, audit).await?;
+/// Runs at every start.
+async fn start(id: u64, dir: &NodeDir, typed: &UnlockKey, network: &Network) -> Result<Manager> {
+    let key = Way::read_saved(typed.to_text().as_bytes())?;
+    let keyring = unlock(dir, Some(key)).await?;
+    let manager = Manager::open(id, config().into(), network.clone(), dir, keyring).await?;
     network.join(id, manager.raft().clone());
     Ok(manager)
 }

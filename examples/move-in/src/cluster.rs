@@ -2,8 +2,11 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use nodeseal::keyring::Way;
 use nodeseal::{Identity, Keyring, Protector, UnlockKey};
 use openraft::BasicNode;
 use tokio::time::{sleep, timeout};
@@ -23,6 +26,8 @@ pub struct Cluster {
     pub root: PathBuf,
     pub network: Network,
     pub acknowledged: Rows,
+    /// The setting with which nodes start from now on.
+    pub all_moved: Arc<AtomicBool>,
 }
 
 /// Repeats a call that an election, or a node that is behind, can fail.
@@ -46,7 +51,9 @@ impl Cluster {
     }
 
     pub async fn start_sealed(&self, id: u64, key: &UnlockKey) -> Result<Manager> {
-        sealed::start(id, &self.dir(id), &self.unlock(id, key)?, &self.network).await
+        let key = Way::read_saved(key.to_text().as_bytes())?;
+        let all_moved = self.all_moved.load(Ordering::Relaxed);
+        sealed::start(id, &self.dir(id), Some(key), all_moved, &self.network).await
     }
 
     /// Makes a new node, starts it and adds it as a voter. `member` has no lock record before the first key command.

@@ -12,6 +12,7 @@ mod wire;
 use std::collections::BTreeMap;
 use std::fs;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use nodeseal::cluster::KeyIntent;
 use nodeseal::store::StoreBackup;
@@ -70,8 +71,19 @@ async fn main() -> Result {
     let mut managers = vec![m1, m2, m4, move_in(3).await?];
     report("m3 has moved").await?;
 
+    let has_keys = |manager: &Manager| manager.view().lock_record().is_some();
+    fact("no node has written the cluster's keys yet", !managers.iter().any(has_keys))?;
+
     // Only now can every node read key commands.
-    maintain(&managers).await?;
+    cluster.all_moved.store(true, Ordering::Relaxed);
+    managers.clear();
+    for id in 1..=4 {
+        network.stop(id).await?;
+        managers.push(cluster.start_sealed(id, &first).await?);
+    }
+    retry(async || Ok(managers.iter().all(has_keys).then_some(()).ok_or("there are no keys")?))
+        .await?;
+    report("all have restarted with the maintenance, which has written the keys").await?;
     let second = UnlockKey::generate()?;
     for intent in [KeyIntent::rotate(&second), KeyIntent::confirm(&second)] {
         retry(async || Ok(managers[0].change_keys("alice", &intent).await?)).await?;
@@ -141,7 +153,7 @@ async fn main() -> Result {
     Ok(())
 }
 
-/// Does what each node's timer would, until no duty is left.
+/// Does at once what each node's timer would, until no duty is left.
 async fn maintain(managers: &[Manager]) -> Result {
     retry(async || {
         let mut duties = Vec::new();
@@ -156,14 +168,10 @@ async fn maintain(managers: &[Manager]) -> Result {
 
 fn config() -> Result<Arc<Config>> {
     let config = Config {
-        heartbeat_interval: 150,
-        election_timeout_min: 600,
-        election_timeout_max: 1200,
-        install_snapshot_timeout: 10_000,
         // Far more often than in production, so that the move meets snapshots.
         snapshot_policy: SnapshotPolicy::LogsSinceLast(30),
         max_in_snapshot_log_to_keep: 5,
-        ..Config::default()
+        ..nodeseal_openraft10::config()
     };
     Ok(config.validate()?.into())
 }

@@ -6,7 +6,7 @@ mod server;
 use std::fmt;
 use std::io::{self, Read, Write};
 
-use nodeseal_openraft10::{Application, ClusterCommand, Reply};
+use nodeseal_openraft10::{Application, ClusterCommand, Encoding, Reply};
 use openraft_rt_tokio::TokioRuntime;
 use serde::{Deserialize, Serialize};
 
@@ -41,6 +41,8 @@ impl Application for Rows {
     type Command = Command;
     type Reply = Option<String>;
     type Snapshot = Map;
+
+    const ENCODING: Option<Encoding> = Some(moving::ENCODING);
 
     fn cluster_command(command: &Command) -> Option<&ClusterCommand> {
         if let Command::Keys { keys } = command { Some(keys) } else { None }

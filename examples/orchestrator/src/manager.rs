@@ -15,7 +15,8 @@ use nodeseal::secret::SecretBytes;
 use nodeseal::store::Options;
 use nodeseal::time::Time;
 use nodeseal::{
-    Identity, Keyring, LockPolicy, LockRecord, LockedKeyring, Opened, Protector, Store, UnlockKey,
+    Identity, Keyring, LockPolicy, LockRecord, LockedKeyring, NodeDir, Opened, Protector, Store,
+    UnlockKey,
 };
 use openraft::{Config, SnapshotPolicy};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
@@ -354,7 +355,8 @@ impl Daemon {
         made.sync_all()?;
         RealFs::default().rename(&temp, &self.settings.dir.join(MADE))?;
         File::open(&self.settings.dir)?.sync_all()?;
-        self.start(keyring, store).await
+        drop(store);
+        self.open(keyring).await
     }
 
     fn open_locked(&self) -> Result<LockedKeyring> {
@@ -366,30 +368,27 @@ impl Daemon {
     }
 
     async fn open(&self, keyring: Keyring) -> Result<Arc<Running>> {
-        let store = Store::open(self.settings.dir.join("log"), &keyring, Options::new("raft"))?;
-        self.start(keyring, store).await
-    }
-
-    async fn start(&self, keyring: Keyring, store: Store) -> Result<Arc<Running>> {
-        let (settings, dir) = (self.settings.clone(), &self.settings.dir);
+        // It rotates the DEK by age. Peers unlock the keys, and the maintenance is our own, which reports to `status`.
+        let (settings, me) = (self.settings.clone(), keyring.identity().clone());
+        let dir = NodeDir::new(&settings.dir, me, |alert| eprintln!("{alert}"));
+        let dir = dir.log("log", || Options::new("raft"));
+        let store = dir.open(&keyring)?;
         let tls = Arc::new(Tls::load(&keyring)?);
         let id = keyring.attachment(RAFT_ID).and_then(|id| id.expose().try_into().ok());
         let id = u64::from_le_bytes(id.ok_or("the key file lacks the manager's id")?);
         let network = Network { tls, manager: Arc::new(OnceLock::new()) };
-        // Each entry waits for an fsync, and openraft's default timeouts are too short for that.
         let config = Config {
             heartbeat_interval: 100,
             election_timeout_min: 400,
             election_timeout_max: 800,
             max_payload_entries: 64,
-            install_snapshot_timeout: 10_000,
             snapshot_max_chunk_size: 1 << 20,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(1000),
             // The log still has the ciphertext of secrets that were removed.
             max_in_snapshot_log_to_keep: 64,
-            ..Config::default()
+            ..nodeseal_openraft::config()
         };
-        let (config, audit) = (Arc::new(config.validate()?), dir.join("audit.log"));
+        let (config, audit) = (Arc::new(config.validate()?), dir.audit_path());
         let manager = Manager::start(id, config, network.clone(), store.clone(), audit).await?;
         manager.run(|replica| replica.limit_payloads(wire::MAX / 2)).await?;
         let _ = network.manager.set(manager.clone());

@@ -7,24 +7,27 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use nodeseal::cluster::{Duty, KeyIntent};
-use nodeseal::{Error, Identity, Keyring, LockPolicy, Opened, Protector, UnlockKey};
+use nodeseal::keyring::Way;
+use nodeseal::{
+    Alert, Error, Identity, Keyring, LockPolicy, NodeDir, Opened, Protector, UnlockKey,
+};
 use nodeseal_openraft10::Json;
 use openraft::{BasicNode, ChangeMembers};
 use serde_json::Value;
 use tokio::time::timeout;
 
 use crate::key_service::KeyService;
-use crate::network::Network;
-use crate::node::{Home, Manager, Node};
-use crate::rows::{Command, Put};
-use crate::{Result, tls_key};
+use crate::network::{Network, Node};
+use crate::node::{self, Manager};
+use crate::rows::{Command, Put, Rows};
+use crate::{Result, operator, tls_key};
 
 pub struct Cluster {
     root: PathBuf,
     pub network: Network,
     pub service: Arc<KeyService>,
-    alerts: Sender<(u64, String)>,
-    inbox: Receiver<(u64, String)>,
+    alerts: Sender<(u64, Alert)>,
+    inbox: Receiver<(u64, Alert)>,
 }
 
 /// Repeats a call that an election can fail.
@@ -44,17 +47,22 @@ impl Cluster {
         Self { root, network: Network::default(), service: Arc::default(), alerts, inbox }
     }
 
-    pub fn home(&self, id: u64) -> Result<Home> {
-        let name = format!("m{id}");
-        Ok(Home {
-            id,
-            me: Identity::new("prod", &name)?,
-            dir: self.root.join(&name),
-            anchor: self.root.join(name + ".anchor"),
-            provider: self.service.clone(),
-            check_every: Duration::from_secs(24 * 60 * 60),
-            alerts: self.alerts.clone(),
-        })
+    pub fn path(&self, id: u64) -> PathBuf {
+        self.root.join(format!("m{id}"))
+    }
+
+    pub fn anchor(&self, id: u64) -> PathBuf {
+        self.path(id).with_extension("anchor")
+    }
+
+    pub fn dir(&self, id: u64) -> Result<NodeDir> {
+        let (alerts, service) = (self.alerts.clone(), self.service.clone());
+        let on_alert = move |alert| drop(alerts.send((id, alert)));
+        node::describe(&self.path(id), &format!("m{id}"), &self.anchor(id), service, on_alert)
+    }
+
+    pub fn keyring(&self, id: u64) -> Result<Keyring> {
+        Ok(self.network.node(id)?.manager.keyring().clone())
     }
 
     pub fn running(&self) -> Vec<u64> {
@@ -71,15 +79,20 @@ impl Cluster {
     }
 
     pub async fn start(&self, id: u64, typed: Option<&UnlockKey>) -> Result {
-        let home = self.home(id)?;
-        let started = home.start(typed, self.network.clone());
-        let node = timeout(Duration::from_secs(120), started).await??;
-        self.network.up().insert(id, node);
+        self.start_in(id, self.dir(id)?, typed).await
+    }
+
+    pub async fn start_in(&self, id: u64, dir: NodeDir, typed: Option<&UnlockKey>) -> Result {
+        let key = typed.map(|key| Way::read_saved(key.to_text().as_bytes())).transpose()?;
+        let rows = Rows::default();
+        let started = node::start(id, dir, key, self.network.clone(), rows.clone());
+        let manager = timeout(Duration::from_secs(120), started).await??;
+        self.network.up().insert(id, Node { manager, rows });
         Ok(())
     }
 
     pub async fn create(&self, id: u64, protector: Protector) -> Result {
-        self.home(id)?.create(protector, tls_key()?.expose())?;
+        operator::create(&self.dir(id)?, &self.anchor(id), protector, tls_key()?.expose())?;
         self.start(id, None).await
     }
 
@@ -92,9 +105,9 @@ impl Cluster {
     }
 
     /// Does what each node's daily timer would, and returns the nodes that alert.
-    pub async fn pass_a_day(&self) -> Result<Vec<u64>> {
+    pub fn pass_a_day(&self) -> Result<Vec<u64>> {
         for id in self.running() {
-            self.home(id)?.check_provider(&self.network.node(id)?.keyring).await;
+            self.dir(id)?.check(&self.keyring(id)?);
         }
         Ok(self.alerted())
     }
@@ -114,8 +127,9 @@ impl Cluster {
     }
 
     pub async fn stop(&self, id: u64) -> Result {
-        let node = self.network.up().remove(&id).ok_or("the node is down")?;
-        Ok(node.manager.stop().await?)
+        let Node { manager, .. } = self.network.up().remove(&id).ok_or("the node is down")?;
+        manager.stop().await?;
+        Ok(())
     }
 
     pub async fn join(&self, id: u64) -> Result {
@@ -133,7 +147,7 @@ impl Cluster {
 
     pub async fn put(&self, key: &str, value: Value) -> Result {
         let command = Command::Put(Json::new(&Put { key: key.to_owned(), value })?);
-        let write = async || Ok(self.leader().await?.raft().client_write(command.clone()).await?);
+        let write = async || Ok(self.leader().await?.write(command.clone()).await??);
         retry(write).await.map(drop)
     }
 
@@ -142,7 +156,7 @@ impl Cluster {
         retry(async || Ok(node.manager.change_keys("alice", &intent).await.map(drop)?)).await
     }
 
-    /// Does at once what each node's `maintain` timer would, and returns the duties that are left on any of them.
+    /// Does at once what each node would within seconds, and returns the duties that are left on any of them.
     pub async fn maintain(&self) -> Result<Vec<Duty>> {
         let (nodes, mut duties) = (self.nodes(), Vec::new());
         // The leader acts on the reports of the first round.
@@ -161,7 +175,7 @@ impl Cluster {
     pub fn opened_by(&self, key: &UnlockKey, ids: &[u64]) -> Result<Vec<u64>> {
         let mut opened = Vec::new();
         for &id in ids {
-            let Home { dir, me, .. } = self.home(id)?;
+            let (dir, me) = (self.path(id), Identity::new("prod", &format!("m{id}"))?);
             let tried = match Keyring::open_read_only(dir.join("keys"), &me, LockPolicy::Locked)? {
                 Opened::Locked(locked) => locked.unlock(key).map_err(Error::from),
                 Opened::Unlocked(keyring) => Ok(keyring),

@@ -14,10 +14,12 @@ mod rows;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use nodeseal::cluster::{Duty, KeyIntent};
 use nodeseal::id::NodeId;
 use nodeseal::secret::SecretBytes;
+use nodeseal::store::StoreBackup;
 use nodeseal::{Protector, UnlockKey};
 use openraft::BasicNode;
 use serde_json::json;
@@ -33,9 +35,8 @@ async fn main() -> Result {
     let change = |intent| cluster.change_keys(intent);
     let mut rows = BTreeMap::from([("web".to_owned(), json!({ "replicas": 3 }))]);
     let all_have = |rows: &_| cluster.nodes().iter().all(|node| *node.rows.lock() == *rows);
-    let tls_of = |id| -> Result<_> {
-        Ok(cluster.network.node(id)?.keyring.attachment("tls-key").ok_or("no TLS key")?)
-    };
+    let tls_of =
+        |id| -> Result<_> { Ok(cluster.keyring(id)?.attachment("tls-key").ok_or("no TLS key")?) };
 
     println!("the key service is a stand-in inside this process");
     // The operator saves each key before it is used.
@@ -54,6 +55,24 @@ async fn main() -> Result {
     fact("reboot: without a typed key, the row and the TLS key are back", is_back)?;
     fact("reboot: another key opens no node", cluster.opened_by(&second, &[1, 2, 3])?.is_empty())?;
 
+    let deks_of = |id| -> Result<_> {
+        Ok(Vec::from_iter(cluster.keyring(id)?.status().deks.iter().map(|dek| dek.id)))
+    };
+    for id in 1..=3 {
+        let old = deks_of(id)?;
+        cluster.stop(id).await?;
+        // In place of the default, which is 30 days.
+        let dir = cluster.dir(id)?.rotate_after(Some(Duration::from_secs(1)));
+        cluster.start_in(id, dir, None).await?;
+        let is_gone = || Ok(deks_of(id)?.iter().all(|dek| !old.contains(dek)));
+        retry(async || {
+            is_gone().and_then(|it| if it { Ok(()) } else { Err("no rotation".into()) })
+        })
+        .await?;
+    }
+    let is_back = cluster.reboot().await? && all_have(&rows);
+    fact("age: each node has replaced its DEK by itself, and the row is still there", is_back)?;
+
     cluster.stop(3).await?;
     change(KeyIntent::rotate(&second)).await?;
     change(KeyIntent::confirm(&second)).await?;
@@ -70,13 +89,15 @@ async fn main() -> Result {
     let asks = matches!(cluster.maintain().await?.first(), Some(Duty::Replace(_)));
     let is_dead = cluster.opened_by(&second, &[1, 2, 3])?.is_empty();
     fact("leak: the leaked key opens no node, and new TLS keys are due", asks && is_dead)?;
-    for node in cluster.nodes() {
-        node.keyring.attach("tls-key", tls_key()?.expose())?;
-    }
     fact(
-        "leak: each node renews its slot at the key service",
-        cluster.pass_a_day().await?.is_empty(),
+        "leak: no node renews its exposed slot, and each alerts",
+        cluster.pass_a_day()? == [1, 2, 3],
     )?;
+    for id in 1..=3 {
+        cluster.keyring(id)?.attach("tls-key", tls_key()?.expose())?;
+        cluster.dir(id)?.enroll(&cluster.keyring(id)?, "key-service")?;
+    }
+    fact("leak: the operator enrolls the key service again", cluster.pass_a_day()?.is_empty())?;
     fact("leak: one more unlock key is due", cluster.maintain().await? == [Duty::ChangeUnlockKey])?;
     change(KeyIntent::rotate(&fourth)).await?;
     change(KeyIntent::confirm(&fourth)).await?;
@@ -92,12 +113,12 @@ async fn main() -> Result {
 
     cluster.stop(4).await?;
     cluster.service.state().newest = 1;
-    let is_quiet = cluster.pass_a_day().await?.is_empty();
+    let is_quiet = cluster.pass_a_day()?.is_empty();
     cluster.service.state().oldest = 1;
     cluster.start(4, Some(&fourth)).await?;
-    let alerts = is_quiet && cluster.pass_a_day().await? == [4];
+    let alerts = is_quiet && cluster.pass_a_day()? == [4];
     fact("key service: its old key is retired, and only m4, which was down, alerts", alerts)?;
-    cluster.home(4)?.enroll(&cluster.network.node(4)?.keyring)?;
+    cluster.dir(4)?.enroll(&cluster.keyring(4)?, "key-service")?;
     fact(
         "key service: the operator enrolls m4, and all reboot unattended",
         cluster.reboot().await?,
@@ -111,7 +132,15 @@ async fn main() -> Result {
     cluster.stop_all().await?;
 
     let fifth = UnlockKey::generate()?;
-    cluster.home(5)?.restore(&path, &fourth, &fifth, tls_key()?.expose())?;
+    let backup = StoreBackup::open(&path)?.unlock(&fourth)?;
+    operator::restore(
+        5,
+        &cluster.dir(5)?,
+        &cluster.anchor(5),
+        backup,
+        &fifth,
+        tls_key()?.expose(),
+    )?;
     cluster.start(5, None).await?;
     cluster.join(6).await?;
     cluster.join(7).await?;
@@ -124,14 +153,14 @@ async fn main() -> Result {
 
     let sixth = UnlockKey::generate()?;
     for node in cluster.nodes() {
-        operator::remove_provider(&node.keyring, fifth.to_text().parse()?)?;
+        operator::remove_provider(node.manager.keyring(), fifth.to_text().parse()?)?;
     }
     change(KeyIntent::leak(&sixth)).await?;
     cluster.maintain().await?;
     for id in cluster.stop_all().await? {
         cluster.start(id, Some(&sixth)).await?;
     }
-    let stays_out = cluster.alerted() == [5, 6, 7] && cluster.pass_a_day().await? == [5, 6, 7];
+    let stays_out = cluster.alerted() == [5, 6, 7] && cluster.pass_a_day()? == [5, 6, 7];
     fact("leak of the key service: all nodes alert, and none enrolls by itself", stays_out)?;
     cluster.stop_all().await.map(drop)
 }

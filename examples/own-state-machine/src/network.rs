@@ -16,8 +16,14 @@ use openraft::storage::Snapshot;
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{AnyError, BasicNode};
 
-use crate::node::Node;
-use crate::rows::Types;
+use crate::node::Manager;
+use crate::rows::{Rows, Types};
+
+#[derive(Clone)]
+pub struct Node {
+    pub manager: Manager,
+    pub rows: Rows,
+}
 
 /// The nodes that are up.
 #[derive(Clone, Default)]

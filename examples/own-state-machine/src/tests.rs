@@ -1,10 +1,10 @@
 //! The story, and the mishaps that it does not meet.
 
 use std::path::Path;
-use std::time::Duration;
 
-use nodeseal::keyring::{Anchor, Exposed, FileAnchor, Way};
-use nodeseal::{Error, Keyring};
+use nodeseal::keyring::{Exposed, FileAnchor, Way};
+use nodeseal::store::Options;
+use nodeseal::{Identity, Keyring, Store};
 
 use super::*;
 
@@ -22,7 +22,7 @@ async fn a_node_outlasts_an_outage_of_the_service_at_its_creation_and_at_a_start
     cluster.service.state().is_down = false;
     cluster.start(1, Some(&key)).await?;
     assert_eq!(cluster.alerted(), [1]);
-    cluster.home(1)?.enroll(&cluster.network.node(1)?.keyring)?;
+    cluster.dir(1)?.enroll(&cluster.keyring(1)?, "key-service")?;
     cluster.stop(1).await?;
 
     cluster.service.state().is_down = true;
@@ -35,21 +35,24 @@ async fn a_node_outlasts_an_outage_of_the_service_at_its_creation_and_at_a_start
     cluster.stop(1).await
 }
 
+/// These are the calls with which the example of 0.1.3 made a node.
 #[tokio::test]
-async fn repeated_starts_do_not_make_an_old_key_file_current() -> Result {
+async fn a_node_that_the_lower_calls_made_starts_unattended() -> Result {
     let (dir, key) = (tempfile::tempdir()?, UnlockKey::generate()?);
     let cluster = Cluster::new(dir.path().to_owned());
-    let home = cluster.home(1)?;
-    home.create(Protector::unlock_key(&key), b"TLS key")?;
-    let epoch = Keyring::unlock(home.dir.join("keys"), &home.me, &key)?.epoch();
-    FileAnchor::open(&home.anchor).raise(epoch + 1)?;
-    for version in 0..3 {
-        cluster.service.state().newest = version;
-        let error =
-            home.start(None, cluster.network.clone()).await.err().ok_or("it has started")?;
-        assert!(matches!(error.downcast_ref(), Some(Error::RolledBack { .. })), "{error}");
-    }
-    Ok(())
+    FileAnchor::create(cluster.anchor(1))?;
+    let (path, me) = (cluster.path(1), Identity::new("prod", "m1")?);
+    let keyring = Keyring::create(path.join("keys"), &me, Protector::unlock_key(&key), &[])?;
+    let store = Store::create(path.join("raft"), &keyring, Options::new("raft"))?;
+    keyring.add_provider(
+        "key-service",
+        &(cluster.service.clone() as _),
+        Duration::from_secs(30),
+    )?;
+    drop((store, keyring));
+    cluster.start(1, None).await?;
+    assert!(cluster.alerted().is_empty());
+    cluster.stop(1).await
 }
 
 async fn three_nodes(dir: &Path, key: &UnlockKey) -> Result<Cluster> {
@@ -70,7 +73,7 @@ async fn a_joiner_reboots_unattended_during_a_leak_and_after_missing_one() -> Re
     cluster.stop(3).await?;
     cluster.change_keys(KeyIntent::leak(&UnlockKey::generate()?)).await?;
     cluster.start(3, None).await?;
-    let duty = Duty::Replace(Exposed::Provider(node::SLOT.to_owned()));
+    let duty = Duty::Replace(Exposed::Provider("key-service".to_owned()));
     assert!(cluster.maintain().await?.contains(&duty));
 
     cluster.reboot().await?;
@@ -86,33 +89,35 @@ async fn a_node_that_was_missed_keeps_its_duty_if_the_leaked_provider_is_disable
     cluster.stop(3).await?;
     cluster.service.state().oldest = u8::MAX;
     for node in cluster.nodes() {
-        operator::remove_provider(&node.keyring, key.to_text().parse()?)?;
+        operator::remove_provider(node.manager.keyring(), key.to_text().parse()?)?;
     }
     cluster.change_keys(KeyIntent::leak(&UnlockKey::generate()?)).await?;
     cluster.start(3, Some(&key)).await?;
     cluster.maintain().await?;
-    assert!(cluster.pass_a_day().await?.contains(&3));
-    let duty = Duty::Replace(Exposed::Provider(node::SLOT.to_owned()));
+    assert!(cluster.pass_a_day()?.contains(&3));
+    let duty = Duty::Replace(Exposed::Provider("key-service".to_owned()));
     assert!(cluster.maintain().await?.contains(&duty));
     cluster.stop_all().await.map(drop)
 }
 
 #[tokio::test]
-async fn a_second_leak_shuts_the_provider_out_of_a_node_that_is_found_late() -> Result {
+async fn a_node_that_was_missed_keeps_its_duty_until_a_second_leak_shuts_the_provider_out() -> Result
+{
     let (dir, key, second) = (tempfile::tempdir()?, UnlockKey::generate()?, UnlockKey::generate()?);
     let cluster = three_nodes(dir.path(), &key).await?;
     cluster.stop(3).await?;
     for node in cluster.nodes() {
-        operator::remove_provider(&node.keyring, key.to_text().parse()?)?;
+        operator::remove_provider(node.manager.keyring(), key.to_text().parse()?)?;
     }
     cluster.change_keys(KeyIntent::leak(&second)).await?;
     cluster.start(3, None).await?;
     cluster.maintain().await?;
-    let keyring = cluster.network.node(3)?.keyring;
+    let keyring = cluster.keyring(3)?;
     keyring.attach("tls-key", b"a new TLS key")?;
-    cluster.pass_a_day().await?;
-    let provider = || Way::provider(node::SLOT, cluster.service.clone());
-    assert!(keyring.drill(provider()).is_ok() && keyring.status().exposed().is_empty());
+    cluster.pass_a_day()?;
+    let provider = || Way::provider("key-service", cluster.service.clone());
+    let duty = Duty::Replace(Exposed::Provider("key-service".to_owned()));
+    assert!(keyring.drill(provider()).is_ok() && cluster.maintain().await?.contains(&duty));
 
     operator::remove_provider(&keyring, second)?;
     cluster.change_keys(KeyIntent::leak(&UnlockKey::generate()?)).await?;
@@ -120,17 +125,4 @@ async fn a_second_leak_shuts_the_provider_out_of_a_node_that_is_found_late() -> 
     assert!(keyring.drill(provider()).is_err());
     assert!(keyring.status().exposed().contains(&Exposed::Attachment("tls-key".to_owned())));
     cluster.stop_all().await.map(drop)
-}
-
-#[tokio::test]
-async fn the_timer_of_a_running_node_notices_a_dead_slot() -> Result {
-    let (dir, key) = (tempfile::tempdir()?, UnlockKey::generate()?);
-    let cluster = Cluster::new(dir.path().to_owned());
-    let home = node::Home { check_every: Duration::from_millis(50), ..cluster.home(1)? };
-    home.create(Protector::unlock_key(&key), b"TLS key")?;
-    let node = home.start(None, cluster.network.clone()).await?;
-    assert!(cluster.alerted().is_empty());
-    cluster.service.state().oldest = 1;
-    retry(async || Ok(cluster.alerted().pop().ok_or("there is no alert")?)).await?;
-    Ok(node.manager.stop().await?)
 }

@@ -1,7 +1,7 @@
 //! Committed writes through openraft, sealed and in plaintext: `cargo bench -p move-in --bench commits`. It needs Linux.
 //!
-//! An argument selects the rows that contain it, such as `-- '2 ms | 1 |'`, `-- restart` or `-- leak`. `ROUNDS` sets the
-//! number of rounds. Each run has a process of its own, so that its memory is its own.
+//! An argument selects the rows that contain it, such as `-- '2 ms | 1 |'`, `-- restart`, `-- leak` or `-- checked`.
+//! `ROUNDS` sets the number of rounds. Each run has a process of its own, so that its memory is its own.
 #![allow(unreachable_pub, reason = "a program of several files")]
 #![allow(clippy::cast_precision_loss, reason = "statistics")]
 
@@ -64,7 +64,7 @@ fn main() -> Result {
     }
     let filter = env::args().skip(1).find(|argument| argument != "--bench").unwrap_or_default();
     let loads = Vec::from_iter(Load::all().filter(|load| load.to_string().contains(&filter)));
-    if loads.is_empty() && !"restart".contains(&filter) && !"leak".contains(&filter) {
+    if loads.is_empty() && !["restart", "leak", "checked"].iter().any(|it| it.contains(&filter)) {
         return Err(format!("no row contains {filter:?}").into());
     }
     println!(
@@ -89,6 +89,13 @@ fn main() -> Result {
             // Most of raft-log's memory is a cache, whose size is a setting.
             found[0][3]
         );
+    }
+    if "checked".contains(&filter) {
+        println!("\n`Manager::write` against `client_write`:");
+        for load in Load::all() {
+            let found = measure(Run::Writes(load), &[Engine::Checked, Engine::Sealed])?;
+            println!("| {load} | {:.2}× |", found[0][0] / found[1][0]);
+        }
     }
     if "restart".contains(&filter) {
         let found = measure(Run::Restart, &ENGINES[..2])?;

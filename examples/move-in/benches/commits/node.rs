@@ -29,8 +29,12 @@ use crate::peer::PlainMachine;
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub enum Engine {
     Sealed,
+    /// The same, with `Manager::write` in place of `client_write`.
+    Checked,
     Redb,
-    RaftLog { waits: bool },
+    RaftLog {
+        waits: bool,
+    },
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -101,6 +105,7 @@ enum Running {
 #[derive(Clone)]
 pub struct Node {
     running: Running,
+    is_checked: bool,
     pub applied: Arc<AtomicUsize>,
 }
 
@@ -120,7 +125,10 @@ impl Node {
     }
 
     pub async fn write(&self, command: Command) -> Result {
-        Ok(raft!(self, client_write(command).await).map(drop)?)
+        match self.manager().filter(|_| self.is_checked) {
+            Some(manager) => Ok(manager.write(command).await??),
+            None => Ok(raft!(self, client_write(command).await).map(drop)?),
+        }
     }
 }
 
@@ -161,7 +169,7 @@ impl Cluster {
         });
         let (dir, applied) = (root.join(id.to_string()), Arc::default());
         fs::create_dir_all(&dir)?;
-        let running = if self.engine == Engine::Sealed {
+        let running = if matches!(self.engine, Engine::Sealed | Engine::Checked) {
             let me = Identity::new("prod", &format!("m{id}"))?;
             let keyring = Keyring::open_or_create(dir.join("keys"), &me, &self.key, None)?;
             let store = Store::open_or_create(dir.join("raft"), &keyring, Options::new("raft"))?;
@@ -177,7 +185,7 @@ impl Cluster {
                 Raft::new(id, config, self.clone(), Disk::open(&dir.join("log"))?, machine).await?
             })
         };
-        let node = Node { running, applied };
+        let node = Node { running, is_checked: self.engine == Engine::Checked, applied };
         self.up().insert(id, node.clone());
         Ok(node)
     }

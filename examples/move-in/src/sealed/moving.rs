@@ -7,7 +7,7 @@ use std::path::Path;
 
 use nodeseal::secret::SecretBytes;
 use nodeseal::store::{Options, VerifiedBackup};
-use nodeseal::{Identity, Keyring, Protector, Store, UnlockKey};
+use nodeseal::{Identity, Keyring, NodeDir, Protector, UnlockKey};
 use nodeseal_openraft10::{Encoding, Export, Import, restore_with};
 use openraft::storage::RaftLogStorage;
 use openraft::{BasicNode, LogIdOptionExt, RaftLogReader};
@@ -21,19 +21,25 @@ use crate::old::{LOG, Rows};
 pub const KEPT: &str = "raft.redb.plaintext";
 /// What takes the old log's place. redb refuses to open it.
 const MOVED: &[u8] = b"This log has moved. Only an export leads back.\n";
-/// The same on every node.
-const ENCODING: Encoding = Encoding::Json;
+/// Your `Application` declares the same.
+pub const ENCODING: Encoding = Encoding::Json;
 
-/// Opens the store at every start, whether the node has moved, has joined or was restored.
-pub async fn open(dir: &Path, keyring: &Keyring) -> Result<Store> {
-    let (sealed, options) = (dir.join("sealed"), || Options::new("raft"));
+/// Add a provider and an anchor here.
+pub fn node_dir(dir: &Path, me: &Identity) -> NodeDir {
+    let node = NodeDir::new(dir, me.clone(), |alert| eprintln!("{alert}"));
+    node.log("sealed", || Options::new("raft"))
+}
+
+/// Runs at every start, whether the node has moved, has joined or was restored.
+pub async fn import(dir: &Path, keyring: &Keyring) -> Result {
     if !has_moved(dir)? {
+        let (sealed, options) = (dir.join("sealed"), Options::new("raft"));
         let mut old = Disk::<Types>::open(&dir.join(LOG))?; // fails while the old program runs
         let (vote, committed) = (old.read_vote().await?, old.read_committed().await?);
         let log = old.get_log_state().await?;
         let (purged, last) = (log.last_purged_log_id, log.last_log_id);
         let begun =
-            Import::<Types>::begin(&sealed, keyring, options(), ENCODING, vote, committed, last);
+            Import::<Types>::begin(&sealed, keyring, options, ENCODING, vote, committed, last);
         if let Some(mut import) = begun? {
             if let Some((meta, rows)) = old.snapshot()? {
                 import.snapshot(&meta, &rows[..])?;
@@ -47,10 +53,7 @@ pub async fn open(dir: &Path, keyring: &Keyring) -> Result<Store> {
         }
         retire(dir)?;
     }
-    File::open(dir)?.sync_all()?; // no power cut may bring the old log back
-    let store = Store::open(sealed, keyring, options())?; // never creates one
-    ENCODING.record(&store)?;
-    Ok(store)
+    Ok(File::open(dir)?.sync_all()?) // no power cut may bring the old log back
 }
 
 fn has_moved(dir: &Path) -> Result<bool> {
@@ -80,7 +83,7 @@ pub fn create_keys(dir: &Path, me: &Identity, protector: Protector) -> nodeseal:
 /// The operator's one-time command for a node that joins.
 pub async fn join(dir: &Path, me: &Identity, protector: Protector) -> Result<Keyring> {
     let _old = unused_log(dir).await?;
-    let store = create(dir, me, protector)?;
+    let store = node_dir(dir, me).create(protector, &[])?;
     retire(dir)?;
     Ok(store.keyring().clone())
 }
@@ -95,7 +98,7 @@ pub async fn restore(
     new_key: &UnlockKey,
 ) -> Result<Keyring> {
     let _old = unused_log(dir).await?;
-    let empty = |protector| Ok((create(dir, me, protector)?, Rows::default()));
+    let empty = |protector| Ok((node_dir(dir, me).create(protector, &[])?, Rows::default()));
     let (store, _) = restore_with::<Types, _>(backup, Some(new_key), id, address, empty)?;
     retire(dir)?;
     Ok(store.keyring().clone())
@@ -112,13 +115,6 @@ async fn unused_log(dir: &Path) -> Result<Disk<Types>> {
         return Err("the old log has data: move this node in, or use a new directory".into());
     }
     Ok(old)
-}
-
-fn create(dir: &Path, me: &Identity, protector: Protector) -> nodeseal::Result<Store> {
-    let keyring = create_keys(dir, me, protector)?;
-    let store = Store::create(dir.join("sealed"), &keyring, Options::new("raft"))?;
-    ENCODING.record(&store)?;
-    Ok(store)
 }
 
 /// Writes the directory `back` for the old program. Repeat it after an interruption.

@@ -3,15 +3,17 @@
 use std::io;
 use std::path::Path;
 
-use nodeseal::Keyring;
+use nodeseal::keyring::Way;
 use nodeseal_openraft10::{
-    ClusterCommand, ClusterOutcome, Forward, Transfer, WithKeys, check_leader, write_as_leader,
+    ClusterCommand, ClusterOutcome, Forward, Transfer, WithKeys, check_leader, unlock,
+    write_as_leader,
 };
 use openraft::storage::Snapshot;
 use openraft::{BasicNode, ChangeMembers};
 use serde_json::{from_slice, to_vec};
 
 use super::{Command, Types, moving};
+use crate::cluster::identity;
 use crate::old::Rows;
 use crate::wire::{Carried, Network, serve_raft};
 use crate::{Result, config};
@@ -41,11 +43,25 @@ impl Forward<Types> for Network {
     }
 }
 
-pub async fn start(id: u64, dir: &Path, keyring: &Keyring, network: &Network) -> Result<Manager> {
-    let (store, rows, audit) =
-        (moving::open(dir, keyring).await?, Rows::default(), dir.join("audit.log"));
-    let manager =
-        Manager::start_with(id, config()?, network.clone(), store, audit, rows.clone()).await?;
+/// `all_moved` is the operator's setting that no member runs the old program any more.
+pub async fn start(
+    id: u64,
+    dir: &Path,
+    key: Option<Way>,
+    all_moved: bool,
+    network: &Network,
+) -> Result<Manager> {
+    let (me, config, rows) = (identity(id)?, config()?, Rows::default());
+    let node = moving::node_dir(dir, &me);
+    let keyring = unlock(&node, key).await?;
+    moving::import(dir, &keyring).await?;
+    let manager = if all_moved {
+        Manager::open_with(id, config, network.clone(), &node, keyring, rows.clone()).await?
+    } else {
+        // It runs no maintenance, which would send the cluster's keys to the old nodes.
+        let (store, audit) = (node.open(&keyring)?, node.audit_path());
+        Manager::start_with(id, config, network.clone(), store, audit, rows.clone()).await?
+    };
     let served = manager.clone();
     network.listen(id, move |path, body| serve(served.clone(), rows.clone(), path, body));
     Ok(manager)
@@ -54,10 +70,7 @@ pub async fn start(id: u64, dir: &Path, keyring: &Keyring, network: &Network) ->
 async fn serve(manager: Manager, rows: Rows, path: &str, body: Vec<u8>) -> Result<Vec<u8>> {
     let raft = manager.raft();
     Ok(match path {
-        "put" => {
-            let reply = raft.client_write(Command::Put(from_slice(&body)?)).await?.data;
-            to_vec(&reply.into_own().ok_or("the reply is the cluster's")?)?
-        }
+        "put" => to_vec(&manager.write(Command::Put(from_slice(&body)?)).await??)?,
         "rows" => to_vec(&*rows.lock())?,
         "append" => {
             check_leader(raft, &from_slice(&body)?).await?;
