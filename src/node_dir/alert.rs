@@ -67,8 +67,8 @@ pub enum Alert {
     Anchor(Error),
     /// A DEK that has reached its age was not replaced, or not dropped.
     Rotation(Error),
-    /// A manager's maintenance has failed three times in a row, as it does without a leader, or has found secrets that do
-    /// not open.
+    /// A manager's maintenance has failed three times in a row, as it does without a leader or if secrets do not open. Or
+    /// it has run for 15 minutes.
     Maintenance(io::Error),
     /// The raft engine has stopped by itself. The node does not take part in the cluster until it is restarted.
     Stopped(io::Error),

@@ -1,12 +1,13 @@
 //! The task that maintains a manager, and reports what an operator must know.
 
 use core::future::Future;
+use core::panic::AssertUnwindSafe;
 use core::pin::pin;
 use std::io;
 use std::time::{Duration, Instant};
 
 use futures_channel::mpsc::{UnboundedSender, unbounded};
-use futures_util::future::{Either, select};
+use futures_util::future::{Either, FutureExt, select};
 use futures_util::stream::StreamExt;
 use nodeseal::{Alert, NodeDir};
 
@@ -77,7 +78,7 @@ impl<E: Consensus> Manager<E> {
     async fn keep_maintained(&self, dir: &NodeDir) {
         let (mut failures, mut alerted, mut pause) = (0_u32, None::<Instant>, LOOK);
         loop {
-            let done = self.maintain_in_time().await;
+            let done = self.watched_round(dir).await;
             failures = if done.is_ok() { 0 } else { failures.saturating_add(1) };
             let is_routine = (1..=ROUTINE).contains(&failures);
             if let Err(error) = done
@@ -113,6 +114,20 @@ impl<E: Consensus> Manager<E> {
     async fn is_due(&self) -> io::Result<bool> {
         let leads = self.engine.leads().await?;
         self.replica.on_store(move |replica, _| Ok(replica.maintenance_is_due(leads))).await
+    }
+
+    /// Alerts while a round takes long. A panic, as in the caller's network, is a failure of that round.
+    async fn watched_round(&self, dir: &NodeDir) -> Result<(), ManagerError> {
+        let mut round = pin!(AssertUnwindSafe(self.maintain_in_time()).catch_unwind());
+        loop {
+            if let Either::Left((done, _)) =
+                select(&mut round, pin!(self.engine.sleep(QUIET))).await
+            {
+                return done.unwrap_or_else(|_| Err(io::Error::other("it has panicked").into()));
+            }
+            let why = "it has run for 15 minutes: the log is large, or an unfinished snapshot keeps an old DEK";
+            alert(dir, Alert::Maintenance(io::Error::new(io::ErrorKind::TimedOut, why)));
+        }
     }
 
     /// Like [`Manager::maintain`], but fails at the deadline without a leader, and for payloads that do not open.
