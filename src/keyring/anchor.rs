@@ -92,14 +92,14 @@ impl Keyring {
     /// A start makes one [checkpoint](Keyring::checkpoint), which outdates all earlier copies of the disk. This call
     /// makes it, unless the anchor [wears out](Anchor::wears_out) or the disk is full.
     ///
-    /// **That checkpoint precedes the opening of your stores.** If the anchor was replaced, it accepts an old key file,
-    /// and each start that a store then refuses brings that file one epoch closer to passing.
-    /// [`NodeDir::open`](crate::NodeDir::open) makes no checkpoint before the log has opened.
-    ///
-    /// With such an anchor or a full disk, this call makes it only if the file is ahead of the anchor, a store is open, or the file has
+    /// In those cases, this call makes it only if the file is ahead of the anchor, a store is open, or the file has
     /// a [keyspace](Keyring::keyspace) for your own storage. Otherwise it waits until a store opens that changed in the
     /// previous run, or until just before the first change of the keys or of a store. That call can then fail like this
     /// one, except for a purge. So a restart loop that stores nothing does not raise the anchor.
+    ///
+    /// **This call's checkpoint precedes the opening of your stores.** An anchor that was replaced accepts an old key
+    /// file, and each start that a store then refuses brings that file one epoch closer to passing.
+    /// [`NodeDir::open`](crate::NodeDir::open) makes no checkpoint before the log has opened.
     ///
     /// The write that reserves more uses of the DEK raises the anchor too, and the seal that needs it waits, along with
     /// every other write to its store. If the anchor fails then, sealing continues, and the next write tries again.

@@ -50,14 +50,10 @@ impl Shared {
     /// Makes the checkpoint of a start or puts it off, after an anchor was set that holds the epoch `anchored`.
     pub(in crate::keyring) fn begin_anchored(&self, anchored: u64, wears_out: bool) -> Result<()> {
         let mut writer = self.writer();
-        let epoch = self.epoch();
         let is_owed = self.may_put_off(&writer, anchored);
         self.begin_wear(&mut writer, is_owed);
         drop(writer);
-        if anchored < epoch {
-            // First, or each start that fails here would leave the anchor further behind.
-            self.followers.raise_anchor(epoch)?;
-        }
+        self.catch_up(anchored)?;
         match (is_owed, wears_out) {
             (false, _) => self.checkpoint().map(drop),
             (true, true) => self.intact(),
@@ -76,8 +72,15 @@ impl Shared {
         let can_wait = wears_out && self.may_put_off(&writer, anchored);
         self.begin_wear(&mut writer, true);
         drop(writer);
+        self.catch_up(anchored)?;
         let opened = open()?;
         if can_wait { self.intact() } else { self.checkpoint_unless_full() }.map(|()| opened)
+    }
+
+    /// It comes before any write, or each start that cannot raise the anchor would leave it further behind.
+    fn catch_up(&self, anchored: u64) -> Result<()> {
+        let epoch = self.epoch();
+        if anchored < epoch { self.followers.raise_anchor(epoch) } else { Ok(()) }
     }
 
     fn may_put_off(&self, writer: &KeyFileWriter, anchored: u64) -> bool {

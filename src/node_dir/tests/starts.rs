@@ -107,6 +107,18 @@ fn refused_starts_do_not_make_an_old_key_file_current_under_a_new_anchor() {
 }
 
 #[test]
+fn starts_that_cannot_raise_the_anchor_do_not_leave_it_ever_further_behind() {
+    let machine = Machine::empty().made();
+    append(&start(&machine.dir(), None).unwrap(), 1);
+    machine.counter.is_broken.store(true, SeqCst);
+    for _ in 0..5 {
+        assert!(matches!(start(&machine.dir(), None), Err(WayError::File(Error::Unanchored(_)))));
+    }
+    let epoch = machine.dir().unlock(None, || false).unwrap().epoch();
+    assert_eq!(epoch, machine.counter.epoch.load(SeqCst) + 1);
+}
+
+#[test]
 fn a_restart_writes_no_slot_and_takes_at_most_one_epoch() {
     for wears_out in [false, true] {
         let counter = Arc::new(Counter { wears_out, ..Counter::default() });
