@@ -186,7 +186,7 @@ impl NodeDir {
     }
 
     /// Sets the age at which the DEK is replaced and the log is re-sealed. The default is 30 days, and less than a second
-    /// counts as one. An interrupted rotation continues after the next start.
+    /// counts as one. The re-sealing begins within a minute, and continues after the next start if it is interrupted.
     ///
     /// Backups still open afterward, but an earlier copy of the log opens only with the key file of its time. Each
     /// rotation adds a segment until the log is purged. A DEK that is dated `age` or more in the future is replaced too,
@@ -233,7 +233,7 @@ impl NodeDir {
     /// Opens the log, tests each provider, and starts the [timers](NodeDir#timers). The keyring comes from
     /// [`NodeDir::unlock`], or from other calls on the directory `keys`, such as those of [`peers`](crate::peers).
     ///
-    /// It creates no log, writes no slot, and raises the anchor only once the log has opened. A provider that would not
+    /// It creates no log, writes no slot, and makes its checkpoint only once the log has opened. A provider that would not
     /// unlock the node is an alert. One that hangs delays the call by two seconds, or by 30 if it
     /// [depends on the boot](Provider::depends_on_boot).
     ///

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::error::{Misuse, Result};
 use crate::key::Reason;
-use crate::store::{RotationStep, Watch};
+use crate::store::{RotationStep, Store, Watch};
 use crate::time::Time;
 
 pub(super) const HOUR: Duration = Duration::from_secs(3600);
@@ -14,22 +14,31 @@ const SHARED: Misuse = Misuse::State(
     "the keyring seals more than the node's log: rotate the DEK yourself, and set NodeDir::rotate_after(None)",
 );
 
-/// Replaces a DEK that is `age` old, or finishes doing so. It stops after the step in which the node is stopped.
-pub(super) fn rotate_if_old(watch: &Watch, age: Duration, open_for: Duration) -> Result<()> {
+/// Replaces a DEK that is `age` old, or finishes doing so. `steps` keeps the store's progress from one look to the next.
+pub(super) fn look(
+    watch: &Watch,
+    age: Duration,
+    open_for: Duration,
+    steps: &mut u64,
+) -> Result<()> {
     let Some(store) = watch.store() else { return Ok(()) };
     let (status, now) = (store.keyring().status(), Time::now().seconds());
     let is_due =
         status.deks.iter().any(|dek| dek.active && is_old(dek.made_at, now, age, open_for));
-    let is_queued = status.queued.contains(Reason::Age);
-    if !(is_due || is_queued || status.running.contains(Reason::Age)) {
-        return Ok(());
+    let has_begun = status.running.contains(Reason::Age) || status.queued.contains(Reason::Age);
+    let is_idle = core::mem::replace(steps, store.rotation_steps()) == *steps;
+    match (has_begun, is_due) {
+        (false, false) => Ok(()),
+        _ if status.keyspaces.len() > 1 => Err(SHARED.into()),
+        (false, true) => store.keyring().rotate_dek(Reason::Age).map(drop),
+        // A manager re-seals by itself, and a second rotation would copy each segment again.
+        (true, _) if is_idle => reseal(&store, watch),
+        (true, _) => Ok(()),
     }
-    if status.keyspaces.len() > 1 {
-        return Err(SHARED.into());
-    }
-    if is_due && !is_queued {
-        let _ = store.keyring().rotate_dek(Reason::Age)?;
-    }
+}
+
+/// It stops after the step in which the node is stopped.
+fn reseal(store: &Store, watch: &Watch) -> Result<()> {
     let mut advanced = Instant::now();
     let is_done = store.rotation().run(|step| {
         if step != RotationStep::Waiting {

@@ -56,9 +56,9 @@ impl NodeDir {
     }
 
     fn keep_rotating(&self, watch: &Watch, age: Duration) {
-        let (opened, mut reported) = (Instant::now(), Reported::default());
+        let (opened, mut reported, mut steps) = (Instant::now(), Reported::default(), 0);
         while watch.sleep(age.min(LOOK).min(self.tick)) {
-            if let Err(error) = age::rotate_if_old(watch, age, opened.elapsed())
+            if let Err(error) = age::look(watch, age, opened.elapsed(), &mut steps)
                 && reported.is_due(age::HOUR)
             {
                 self.alert(Alert::Rotation(error));
@@ -69,8 +69,7 @@ impl NodeDir {
 
 fn raise_anchor(keyring: Keyring) -> Result<u64> {
     if !keyring.has_anchor() {
-        let why =
-            "the node runs on the store from NodeDir::create: drop it, and call NodeDir::open";
+        let why = "the store from NodeDir::create has none: once any restore is done, drop it and start the node";
         return Err(Misuse::State(why).into());
     }
     keyring.checkpoint()

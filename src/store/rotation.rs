@@ -156,6 +156,11 @@ impl Store {
         }
     }
 
+    /// Returns the number of steps in which any rotation of this store has made progress.
+    pub(crate) fn rotation_steps(&self) -> u64 {
+        self.inner.rotated.steps.load(Ordering::Relaxed)
+    }
+
     /// Shows the store's entire contents to a [sweep](crate::glossary#sweep) of its keyring in one
     /// call, and marks its keyspace as shown. A read-only store does not mark it, because it cannot
     /// see what another process writes.

@@ -1,8 +1,6 @@
 //! Rotations by age, and what may happen amid one.
 
-use core::ops::ControlFlow;
-
-use super::super::age::{is_old, rotate_if_old};
+use super::super::age::{is_old, look};
 use super::*;
 use crate::fs::Loss;
 use crate::key::Reason;
@@ -83,13 +81,25 @@ fn a_stop_ends_a_rotation_and_the_next_start_resumes_it() {
 }
 
 #[test]
+fn it_leaves_the_resealing_to_another_rotation_while_that_advances() {
+    let mut store = start(&begun().0.bare().rotate_after(None), Some(1)).unwrap();
+    let ([watch], mut steps) = (store.watches(), 0);
+    let _ = store.rotation().step().unwrap();
+    let left = [(); 2].map(|()| {
+        look(&watch, DAY, DAY, &mut steps).unwrap();
+        deks(store.keyring()).len()
+    });
+    assert_eq!(left, [2, 1]);
+}
+
+#[test]
 fn a_power_cut_at_any_point_loses_nothing_and_the_rotation_ends() {
     let (base, old) = begun();
     let finish = |machine: &Machine, cut: Option<u64>| {
         let mut store = start(&machine.bare().rotate_after(None), Some(1)).unwrap();
         let [watch] = store.watches();
         cut.inspect(|at| machine.disk.cut_at(*at));
-        rotate_if_old(&watch, DAY, DAY).map(|()| store)
+        look(&watch, DAY, DAY, &mut 0).map(|()| store)
     };
     let stride = if std::env::var_os("NODESEAL_FULL").is_some() { 1 } else { 7 };
     for at in (0..).step_by(stride) {
@@ -107,19 +117,22 @@ fn a_power_cut_at_any_point_loses_nothing_and_the_rotation_ends() {
 
 /// Runs `event` while the timer re-seals, and returns the store once only one DEK is left.
 fn amid(event: impl Fn(&Store)) -> impl Iterator<Item = (Machine, Store)> {
-    let (base, old) = begun();
-    [1, 20, 40, 60].into_iter().map(move |after| {
-        let machine = Machine::on(base.disk.after_kill());
-        let store = start(&rotating(&machine), Some(1)).unwrap();
-        let before = machine.disk.operations();
-        while machine.disk.operations() < before + after && deks(store.keyring()).len() > 1 {
+    [0, 1, 3].into_iter().map(move |after| {
+        let machine = Machine::empty().made();
+        let keyring = machine.bare().unlock(Some(Way::key(key(1))), || false).unwrap();
+        let old = deks(&keyring)[0];
+        let store = rotating(&machine).open(&keyring).unwrap();
+        append(&store, ENTRIES);
+        // It keeps the rotation from ending before the event.
+        let pin = keyring.shared().acquire(1).unwrap();
+        let _ = keyring.rotate_dek(Reason::Age).unwrap();
+        let begun = Instant::now();
+        while store.rotation_steps() < after {
+            assert!(begun.elapsed() < LONG);
             thread::yield_now();
         }
         event(&store);
-        // If the timer was faster, the event's own rotation is the caller's.
-        if !store.keyring().status().running.contains(Reason::Age) {
-            store.rotation().run(|_| ControlFlow::Continue(())).unwrap();
-        }
+        drop(pin);
         until(|| matches!(deks(store.keyring())[..], [one] if one != old));
         assert_entries(&store, ENTRIES);
         assert!(machine.alerted().is_empty());
