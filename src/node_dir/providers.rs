@@ -3,11 +3,12 @@
 use super::alert::Alert;
 use super::{Named, NodeDir, WITHIN};
 use crate::error::{Error, Misuse, Result};
+use crate::key::SlotId;
 use crate::keyring::{Exposed, Keyring, Slot, WayError, is_stale};
 
 const LATER_PHASE: Misuse = Misuse::State(
     "the boot has proceeded since this slot opened, so a new one would not unlock the node: enroll the provider \
-     right after the next boot's start",
+     in the next boot, as soon as the node's log has opened",
 );
 
 /// Returns the keyring for one step, or `None` once the node has stopped. None is held while a provider is asked.
@@ -16,12 +17,16 @@ pub(super) type Lend<'a> = &'a dyn Fn() -> Option<Keyring>;
 impl NodeDir {
     /// Lets the provider `name` unlock this node, in place of its old slot if there is one.
     ///
-    /// No other call or timer of a `NodeDir` adds a slot, or renews one that is dead or that a leak has exposed. **Only an
-    /// operator's command calls this.** At a start, it would bring back a provider that was removed after a leak.
+    /// No other call or timer of a `NodeDir` adds a slot, or renews one that is dead or that a leak has exposed. **Call it only
+    /// at an operator's request.** A start that always did would bring back a provider that was removed after a leak.
     ///
     /// Enroll a provider that [depends on the boot](crate::keyring::Provider::depends_on_boot) in the phase in which the
-    /// node starts, or the next boot stays locked. Replacing an exposed slot also replaces the DEK. A manager then
-    /// re-seals the log; without one, run [`Store::rotation`](crate::Store::rotation).
+    /// node starts, or the next boot stays locked. A process that has not opened the slot cannot notice a later phase. So
+    /// let the operator leave a request for the next boot, such as a file. That start enrolls right after it has opened the
+    /// log, and removes the request.
+    ///
+    /// Replacing an exposed slot also replaces the DEK. A manager then re-seals the log; without one, run
+    /// [`Store::rotation`](crate::Store::rotation).
     ///
     /// # Examples
     ///
@@ -29,7 +34,7 @@ impl NodeDir {
     /// use nodeseal::keyring::Way;
     /// use nodeseal::{NodeDir, UnlockKey};
     ///
-    /// /// The operator's command for a stopped node whose slot is dead.
+    /// /// The operator's command for a stopped node whose slot at a key service is dead.
     /// fn repair(dir: &NodeDir, typed: UnlockKey) -> Result<(), Box<dyn std::error::Error>> {
     ///     let store = dir.open(&dir.unlock(Some(Way::key(typed)), || true)?)?;
     ///     Ok(dir.enroll(store.keyring(), "kms")?)
@@ -60,9 +65,9 @@ impl NodeDir {
     /// Tests now that each provider would unlock the node, and renews the slots that pass. A renewal follows a rotation
     /// of the provider's own key, so call this on every node before you retire the old one, or wait a day.
     ///
-    /// It renews no slot that a leak has exposed, and none that
-    /// [depends on the boot](crate::keyring::Provider::depends_on_boot). Each finding is an [`Alert`]. Returns `true` if
-    /// there was none.
+    /// It renews no slot that a leak has exposed. A provider that
+    /// [depends on the boot](crate::keyring::Provider::depends_on_boot) is never renewed, and not tested again once it has
+    /// opened its slot. Each finding is an [`Alert`]. Returns `true` if there was none.
     ///
     /// # Examples
     ///
@@ -89,29 +94,42 @@ impl NodeDir {
     }
 
     fn check_one(&self, named: &Named, renews: bool, lend: Lend<'_>) -> Option<Alert> {
-        let provider = named.name.clone();
+        let (provider, on_boot) = (named.name.clone(), named.provider.depends_on_boot());
+        let is_exposed =
+            || Some(lend()?.status().exposed().contains(&Exposed::Provider(named.name.clone())));
         // A key file that is not locked needs no provider.
         let file = lend().filter(|it| !it.status().slots.is_empty())?.shared().read_file();
-        let drilled = match file.map_err(WayError::File).and_then(|file| named.way().drill(&file)) {
-            Ok(drilled) => drilled,
-            // Never replace a slot that fails: the operator may have shut this provider out.
-            Err(error) => return Some(Alert::Drill { provider, error }),
-        };
-        lend()?.note_proven(drilled);
-        if lend()?.status().exposed().contains(&Exposed::Provider(provider.clone())) {
+        // In a later phase of the boot, a good slot would fail.
+        if !(on_boot && lend()?.is_proven(&provider)) {
+            let drilled = match file.map_err(WayError::File).and_then(|it| named.way().drill(&it)) {
+                Ok(drilled) => drilled,
+                // Never replace a slot that fails: the operator may have shut this provider out.
+                Err(error) => return Some(Alert::Drill { provider, error }),
+            };
+            lend()?.note_proven(drilled);
+            if renews && !on_boot && !is_exposed()? {
+                let slot = Slot::enroll(&self.me, &provider, &named.provider, WITHIN);
+                if let Err(error) = self.renew(&lend()?, drilled, slot) {
+                    return Some(Alert::Renewal { provider, error });
+                }
+            }
+        }
+        // Last, because a leak during the renewal leaves the old slot.
+        if is_exposed()? {
             return Some(Alert::Exposed { provider });
         }
-        if named.provider.depends_on_boot() {
-            let blob = lend()?.provider_blob(&provider)?;
-            return is_stale(&named.provider, blob, WITHIN).then_some(Alert::Stale { provider });
-        }
-        let slot = renews.then(|| Slot::enroll(&self.me, &provider, &named.provider, WITHIN))?;
-        let keyring = lend()?;
-        let renewed = slot.and_then(|slot| {
-            self.expect_examined(&keyring)?;
-            Ok(keyring.renew_drilled(drilled, slot)?)
-        });
-        renewed.err().map(|error| Alert::Renewal { provider, error })
+        let blob = lend()?.provider_blob(&provider).filter(|_| on_boot)?;
+        is_stale(&named.provider, blob, WITHIN).then_some(Alert::Stale { provider })
+    }
+
+    fn renew(
+        &self,
+        keyring: &Keyring,
+        drilled: SlotId,
+        slot: Result<Slot, WayError>,
+    ) -> Result<(), WayError> {
+        self.expect_examined(keyring)?;
+        Ok(keyring.renew_drilled(drilled, slot?)?)
     }
 
     /// Fails until a store has compared the key file with its log. A write could make an old copy look current.

@@ -115,10 +115,11 @@ fn a_tpm_has_no_timer_and_its_stale_slot_is_an_alert() {
 }
 
 #[test]
-fn a_tpm_is_not_enrolled_in_a_later_phase_of_the_boot() {
+fn a_tpm_is_neither_tested_nor_enrolled_in_a_later_phase_of_the_boot() {
     let machine = with_tpm();
     let store = start(&machine.dir(), None).unwrap();
     machine.device.fail(Some(|| WayError::Changed("PCR 11".into())));
+    assert!(machine.dir().check(store.keyring()));
     let refused = machine.dir().enroll(store.keyring(), "it");
     assert!(matches!(refused, Err(WayError::File(Error::Misuse(_)))), "{refused:?}");
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use nodeseal::keyring::WayError;
 use nodeseal::store::Change;
-use nodeseal::{Alert, Error};
+use nodeseal::{Alert, Error, UnlockKey};
 use nodeseal_provider_testing::Directory;
 use nodeseal_tpm::{Policy, TpmAnchor, TpmProvider};
 
@@ -46,6 +46,25 @@ fn a_restart_costs_at_most_one_increment() {
     });
     assert_eq!(costs, [1, 1, 1, 1, 0, 0]);
     assert!(node.alerted().is_empty());
+}
+
+#[test]
+#[ignore = "needs swtpm"]
+fn after_a_leak_it_is_enrolled_at_its_next_start() {
+    let mut device = Device::start();
+    let node = made(&device.tcti());
+    let store = node.start(false).unwrap();
+    device.measure("a later phase");
+    let record = store.keyring().lock_record().with_key(&UnlockKey::generate().unwrap()).unwrap();
+    let _ = store.keyring().reconcile(&record.with_leak()).unwrap();
+    assert!(!node.dir.check(store.keyring()) && node.enroll(&store).is_err());
+    drop(store);
+
+    device.restart();
+    node.enroll(&node.start(false).unwrap()).unwrap();
+    assert!(matches!(node.alerted()[..], [Alert::Exposed { .. }, Alert::Exposed { .. }]));
+    device.restart();
+    assert!(node.dir.check(node.start(false).unwrap().keyring()));
 }
 
 #[test]
