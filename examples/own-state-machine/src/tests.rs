@@ -77,7 +77,7 @@ async fn a_joiner_reboots_unattended_during_a_leak_and_after_missing_one() -> Re
     assert!(cluster.maintain().await?.contains(&duty));
 
     cluster.reboot().await?;
-    assert!(!cluster.maintain().await?.contains(&duty) && cluster.alerted().is_empty());
+    assert!(cluster.maintain().await?.contains(&duty) && cluster.alerted() == [1, 2, 3]);
     assert!(cluster.opened_by(&key, &[1, 2, 3])?.is_empty());
     cluster.stop_all().await.map(drop)
 }

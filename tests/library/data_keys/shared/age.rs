@@ -7,7 +7,7 @@ use nodeseal::data_keys::DekState;
 
 use super::*;
 
-/// A test must not take as long between two of its calls.
+/// The three threads below must begin within this time.
 const AGE: Duration = Duration::from_secs(5);
 
 fn aging(byte: u8) -> StartOptions {
@@ -23,7 +23,7 @@ fn states(keys: &SharedKeys<Memory>) -> Vec<DekState> {
 fn an_old_dek_is_rotated_once_for_all_nodes_unless_an_operator_is_amid_a_procedure() {
     let [(db, plain), (staged_db, staged), (leaked_db, leaked)] = [(); 3].map(|()| filled());
     let nodes = [(); 3].map(|()| start(&db, aging(1)));
-    let _ = ok(nodes[0].maintain());
+    let _ = ok(start(&db, options(1).rotate_after(Some(1000 * AGE))).maintain());
     assert_eq!(states(&plain), [DekState::Active]);
     ok(staged.change(KeyChange::Stage));
     ok(leaked.change(KeyChange::SetRecovery(&RecoveryKey::generate().unwrap().card())));
