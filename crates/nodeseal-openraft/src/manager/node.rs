@@ -113,7 +113,7 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     /// or stop the leader by its size or its encoding. One that makes [`Application::apply`] fail still stops the nodes.
     ///
     /// Call it on the leader. Like openraft's `client_write`, it neither forwards nor has a deadline. Your network must
-    /// carry the command within openraft's timeout for an append, so limit your clients to what it can.
+    /// carry 1 MiB within openraft's `heartbeat_interval`, or raise that: an append that always times out blocks all writes.
     ///
     /// # Examples
     ///
@@ -131,7 +131,7 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     /// # Errors
     ///
     /// Fails with `InvalidInput`, and proposes nothing, for the cluster's variant, for a command that does not read back
-    /// in the log's encoding, and for one of 16 MiB or more. The inner error is openraft's, and may name the leader.
+    /// in the log's encoding, and for one of about 1 MiB or more. The inner error is openraft's, and may name the leader.
     pub async fn write<R>(
         &self,
         command: C::D,

@@ -8,8 +8,9 @@ use super::Manager;
 use crate::Data;
 use crate::format::{Encoding, Entry, FormatError, LeaderId, LogId, Payload};
 
-/// The size of an entry from which its command is refused, in bytes. The store takes four times as much.
-const TOO_LARGE: usize = 16 << 20;
+/// The size of an entry from which its command is refused, in bytes. The store takes 64 MiB. But an entry that does not
+/// reach a follower within openraft's timeout is sent again and again, and blocks all later ones.
+const TOO_LARGE: usize = 1 << 20;
 
 impl<E> Manager<E> {
     /// Returns `command` if it is one of the application's own, and the log can hold it. It is public for the adapters.

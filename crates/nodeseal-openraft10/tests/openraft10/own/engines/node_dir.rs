@@ -188,14 +188,14 @@ macro_rules! node_dir {
 
             #[tokio::test(flavor = "multi_thread")]
             async fn no_command_that_passes_controls_the_keys_or_stops_the_leader() {
-                let group = Group::made(1);
+                let group = Group::made(3);
                 let all = group.open_all().await;
-                // It is just small enough for a `Json`.
-                let large = add(&"x".repeat((16 << 20) - 8));
+                let large = add(&"x".repeat(1 << 20));
                 for command in [ClusterCommand::default().into(), Command::Any(json!(1)), large] {
                     let refused = all[0].write(command).await.unwrap_err();
                     assert_eq!(refused.kind(), io::ErrorKind::InvalidInput, "{refused}");
                 }
+                write(&all, &"x".repeat((1 << 20) - 64)).await;
                 write(&all, "row").await;
             }
         }
