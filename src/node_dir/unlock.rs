@@ -27,7 +27,7 @@ impl NodeDir {
     /// Fails with:
     ///
     /// - [`WayError::Wrong`] if `key` does not open the file.
-    /// - [`WayError::NoSlot`] at once, if there is no `key` and no provider is enrolled.
+    /// - [`WayError::NoSlot`] at once, if there is no `key` and no provider is enrolled. An alert names each.
     /// - The last provider's error, once `keep_waiting` returns `false`.
     /// - [`WayError::File`], which holds an error of [`Keyring::open`],
     ///   [`LockedKeyring::unlock`](crate::LockedKeyring::unlock) or [`Keyring::set_anchor`].
@@ -68,7 +68,12 @@ impl NodeDir {
                 };
                 failed.push((named, reported, error));
             }
-            let last = failed.last().map(|(.., error)| copy_of(error)).ok_or(WayError::NoSlot)?;
+            let Some(last) = failed.last().map(|(.., error)| copy_of(error)) else {
+                for provider in self.providers.iter().map(|named| named.name.clone()) {
+                    self.alert(Alert::Drill { provider, error: WayError::NoSlot });
+                }
+                return Err(WayError::NoSlot);
+            };
             for (named, reported, error) in failed {
                 if reported.is_due(self.tick) {
                     self.alert(Alert::Waiting { provider: named.name.clone(), error });

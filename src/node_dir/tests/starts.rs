@@ -41,6 +41,7 @@ fn without_a_key_or_an_enrolled_provider_it_does_not_wait() {
     let machine = Machine::empty();
     machine.dir().create(Protector::unlock_key(&key(1)), &[]).unwrap();
     assert!(matches!(machine.dir().unlock(None, || unreachable!()), Err(WayError::NoSlot)));
+    assert!(matches!(machine.alerted()[..], [Alert::Drill { error: WayError::NoSlot, .. }]));
 }
 
 #[test]

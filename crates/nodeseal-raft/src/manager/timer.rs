@@ -25,6 +25,9 @@ const QUIET: Duration = Duration::from_secs(15 * 60);
 /// The time between two questions to the engine. A wait for its end would be woken by every entry.
 const POLL: Duration = Duration::from_millis(500);
 
+const NO_LEADER: &str = "no leader answers: start a majority of the nodes, and check that the cluster was \
+     initialized, and that this node is a member and not far behind";
+
 /// The caller's handles share it, and the task ends when it is closed. Nothing is ever sent.
 pub(super) type Running = Option<UnboundedSender<()>>;
 
@@ -133,7 +136,10 @@ impl<E: Consensus> Manager<E> {
     /// Like [`Manager::maintain`], but fails at the deadline without a leader, and for payloads that do not open.
     async fn maintain_in_time(&self) -> Result<(), ManagerError> {
         let _ = self.upkeep().await;
-        self.in_time(self.sync()).await?;
+        self.in_time(self.sync()).await.map_err(|error| match error {
+            ManagerError::OutcomeUnknown => io::Error::other(NO_LEADER).into(),
+            error => error,
+        })?;
         match self.maintain_synced().await?.len() {
             0 => Ok(()),
             count => Err(ManagerError::Failed(io::Error::new(
