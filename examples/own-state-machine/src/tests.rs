@@ -4,7 +4,7 @@ use std::path::Path;
 
 use nodeseal::keyring::{Exposed, FileAnchor, Way};
 use nodeseal::store::Options;
-use nodeseal::{Identity, Keyring, Store};
+use nodeseal::{Identity, Keyring, RecoveryKey, Store};
 
 use super::*;
 
@@ -124,5 +124,28 @@ async fn a_node_that_was_missed_keeps_its_duty_until_a_second_leak_shuts_the_pro
     cluster.maintain().await?;
     assert!(keyring.drill(provider()).is_err());
     assert!(keyring.status().exposed().contains(&Exposed::Attachment("tls-key".to_owned())));
+    cluster.stop_all().await.map(drop)
+}
+
+#[tokio::test]
+async fn with_the_recovery_key_dropped_at_once_a_leak_takes_one_round() -> Result {
+    let (dir, first) = (tempfile::tempdir()?, UnlockKey::generate()?);
+    let (second, third) = (UnlockKey::generate()?, UnlockKey::generate()?);
+    let cluster = three_nodes(dir.path(), &first).await?;
+    let enroll =
+        |key| RecoveryKey::generate().map(|it| KeyIntent::enroll_recovery(&it.card(), key));
+    for intent in [enroll(&first)?, KeyIntent::leak(&second), KeyIntent::drop_recovery(&second)] {
+        cluster.change_keys(intent).await?;
+        cluster.maintain().await?;
+    }
+    for id in 1..=3 {
+        cluster.keyring(id)?.attach("tls-key", tls_key()?.expose())?;
+        cluster.dir(id)?.enroll(&cluster.keyring(id)?, "key-service")?;
+    }
+    for intent in [KeyIntent::rotate(&third), KeyIntent::confirm(&third), enroll(&third)?] {
+        cluster.maintain().await?;
+        cluster.change_keys(intent).await?;
+    }
+    assert_eq!(cluster.maintain().await?, []);
     cluster.stop_all().await.map(drop)
 }
