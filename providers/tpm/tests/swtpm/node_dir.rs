@@ -60,9 +60,11 @@ fn after_a_leak_it_is_enrolled_at_its_next_start() {
     assert!(!node.dir.check(store.keyring()) && node.enroll(&store).is_err());
     drop(store);
 
+    device.stop();
     device.restart();
     node.enroll(&node.start(false).unwrap()).unwrap();
     assert!(matches!(node.alerted()[..], [Alert::Exposed { .. }, Alert::Exposed { .. }]));
+    device.stop();
     device.restart();
     assert!(node.dir.check(node.start(false).unwrap().keyring()));
 }
@@ -78,6 +80,7 @@ fn only_an_operator_in_the_right_phase_enrolls_it_after_an_update() {
     assert!(matches!(node.enroll(&store), Err(WayError::File(Error::Misuse(_)))));
     drop(store);
 
+    device.stop();
     device.restart();
     device.measure("kernel 2");
     for _ in 0..2 {
@@ -86,6 +89,7 @@ fn only_an_operator_in_the_right_phase_enrolls_it_after_an_update() {
         assert!(matches!(node.alerted()[..], [Alert::Waiting { .. }, Alert::Drill { .. }]));
     }
     node.enroll(&node.start(true).unwrap()).unwrap();
+    device.stop();
     device.restart();
     device.measure("kernel 2");
     node.start(false).unwrap();
