@@ -79,7 +79,7 @@ impl Log {
     /// let (record, guard) = log.seal(id, LogId::START.era, b"hello")?;
     /// guard.durable(); // once `record` is on disk
     /// assert_eq!(log.open(id, LogId::START.era, &record)?.expose(), b"hello");
-    /// # Ok::<(), nodeseal::Error>(())
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     ///
     /// # Errors
