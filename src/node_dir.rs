@@ -52,7 +52,8 @@ type FindAnchor = dyn Fn(&Keyring) -> Result<Arc<dyn Anchor>, WayError> + Send +
 /// |---|---|
 /// | every 15 minutes | a [checkpoint](Keyring::checkpoint), if there is an anchor |
 /// | 15 minutes after the start, and then daily | a [check](NodeDir::check) of each provider that does not [depend on the boot](Provider::depends_on_boot) |
-/// | when the DEK [is old](NodeDir::rotate_after) | a new DEK, under which the log is re-sealed |
+/// | when the DEK [is old](NodeDir::rotate_after) | a new DEK |
+/// | after any rotation, also by a new unlock key or a leak | the log is re-sealed, and the old DEK is dropped |
 ///
 /// To stop the node, drop the store and the keyring. A step of the re-sealing or a call of the anchor that has begun
 /// ends first, and opening the node again in this process waits up to two seconds for that.
@@ -192,8 +193,9 @@ impl NodeDir {
     /// rotation adds a segment until the log is purged. A DEK that is dated `age` or more in the future is replaced too,
     /// once the clock has had an hour to be set.
     ///
-    /// If the keyring seals anything besides the log, the DEK is not replaced, which is an [`Alert::Rotation`]. Pass
-    /// `None` then, and [rotate it yourself](crate::store::Rotation).
+    /// If the keyring seals anything besides the log, the timer neither replaces the DEK nor re-seals, and an old DEK is an
+    /// [`Alert::Rotation`]. Pass `None` then. That turns the timer off, so a manager or
+    /// [your own code](crate::store::Rotation) must finish every rotation.
     #[must_use]
     pub fn rotate_after(self, age: Option<Duration>) -> Self {
         Self { rotate_after: age.map(|age| age.max(Duration::from_secs(1))), ..self }

@@ -1,4 +1,4 @@
-//! Replacing a node's DEK because of its age.
+//! Replacing a node's DEK because of its age, and finishing any rotation.
 
 use core::ops::ControlFlow;
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ const SHARED: Misuse = Misuse::State(
     "the keyring seals more than the node's log: rotate the DEK yourself, and set NodeDir::rotate_after(None)",
 );
 
-/// Replaces a DEK that is `age` old, or finishes doing so. `steps` keeps the store's progress from one look to the next.
+/// Finishes a rotation, or replaces a DEK that is `age` old. `steps` keeps the store's progress from one look to the next.
 pub(super) fn look(
     watch: &Watch,
     age: Duration,
@@ -25,11 +25,15 @@ pub(super) fn look(
     let (status, now) = (store.keyring().status(), Time::now().seconds());
     let is_due =
         status.deks.iter().any(|dek| dek.active && is_old(dek.made_at, now, age, open_for));
-    let has_begun = status.running.contains(Reason::Age) || status.queued.contains(Reason::Age);
+    if status.keyspaces.len() > 1 {
+        // The caller finishes the rotations that it has asked for.
+        let is_by_age = status.running.and(status.queued).contains(Reason::Age);
+        return if is_due || is_by_age { Err(SHARED.into()) } else { Ok(()) };
+    }
+    let has_begun = !status.running.and(status.queued).is_empty();
     let is_idle = core::mem::replace(steps, store.rotation_steps()) == *steps;
     match (has_begun, is_due) {
         (false, false) => Ok(()),
-        _ if status.keyspaces.len() > 1 => Err(SHARED.into()),
         (false, true) => store.keyring().rotate_dek(Reason::Age).map(drop),
         // A manager re-seals by itself, and a second rotation would copy each segment again.
         (true, _) if is_idle => reseal(&store, watch),

@@ -49,6 +49,34 @@ fn another_keyspace_is_one_alert_and_no_rotation() {
 }
 
 #[test]
+fn the_timer_reseals_after_a_change_of_the_keys() {
+    let machine = Machine::empty().made();
+    let mut store = start(&machine.bare().rotate_after(None), Some(1)).unwrap();
+    let ([watch], keyring) = (store.watches(), store.keyring());
+    append(&store, ENTRIES);
+    for event in 0..3 {
+        let old = deks(keyring);
+        match event {
+            0 => drop(keyring.rotate_dek(Reason::Requested).unwrap()),
+            1 => keyring.change_unlock_key(&key(3)).unwrap(),
+            _ => leak(keyring),
+        }
+        look(&watch, DAY, DAY, &mut store.rotation_steps()).unwrap();
+        assert!(matches!(deks(keyring)[..], [one] if !old.contains(&one)), "{event}");
+    }
+    assert_entries(&store, ENTRIES);
+}
+
+#[test]
+fn a_requested_rotation_beside_another_keyspace_is_left_to_its_caller() {
+    let mut store = start(&Machine::empty().made().bare().rotate_after(None), Some(1)).unwrap();
+    let ([watch], _rows) = (store.watches(), store.keyring().keyspace("rows").unwrap());
+    let _ = store.keyring().rotate_dek(Reason::Requested).unwrap();
+    look(&watch, DAY, DAY, &mut 0).unwrap();
+    assert_eq!(deks(store.keyring()).len(), 2);
+}
+
+#[test]
 fn a_clock_is_given_an_hour_to_be_set() {
     let (age, made, hour) = (30 * DAY, 20_000 * DAY.as_secs(), DAY / 24);
     let at = |days: i64, open_for| {
