@@ -25,9 +25,6 @@ impl NodeDir {
     /// let the operator leave a request for the next boot, such as a file. That start enrolls right after it has opened the
     /// log, and removes the request.
     ///
-    /// Replacing an exposed slot also replaces the DEK. A manager then re-seals the log; without one, run
-    /// [`Store::rotation`](crate::Store::rotation).
-    ///
     /// # Examples
     ///
     /// ```
@@ -63,7 +60,8 @@ impl NodeDir {
     }
 
     /// Tests now that each provider would unlock the node, and renews the slots that pass. A renewal follows a rotation
-    /// of the provider's own key, so call this on every node before you retire the old one, or wait a day.
+    /// of the provider's own key, so retire the old one only once this has returned `true` on every node. The daily check is
+    /// no proof: it may have failed, or the node may have been down.
     ///
     /// It renews no slot that a leak has exposed. A provider that
     /// [depends on the boot](crate::keyring::Provider::depends_on_boot) is never renewed, and not tested again once it has

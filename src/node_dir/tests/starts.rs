@@ -88,7 +88,6 @@ fn an_old_disk_is_refused_before_its_keyring_is_returned() {
     assert!(matches!(machine.dir().open(&keyring), Err(Error::RolledBack { .. })));
 }
 
-/// With `set_anchor` before the opening, the second start passes.
 #[test]
 fn refused_starts_do_not_make_an_old_key_file_current_under_a_new_anchor() {
     let machine = Machine::empty().made();
