@@ -196,10 +196,17 @@ impl<E: Consensus> Manager<E> {
     ///
     /// Fails like [`AsyncReplica::maintain`] and [`Manager::sync`]. Completed steps are not undone.
     pub async fn maintain(&self) -> Result<Vec<Unopened>, ManagerError> {
+        self.maintain_after(self.sync()).await
+    }
+
+    async fn maintain_after(
+        &self,
+        sync: impl Future<Output = Result<(), ManagerError>>,
+    ) -> Result<Vec<Unopened>, ManagerError> {
         // This works without a leader. Failures are retried below.
         let _ = self.upkeep().await;
         // A node that is behind does not know that it has joined, nor the newest lock record.
-        self.sync().await?;
+        sync.await?;
         self.maintain_synced().await
     }
 

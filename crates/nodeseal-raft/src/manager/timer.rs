@@ -80,16 +80,20 @@ impl<E: Consensus> Manager<E> {
 
     async fn keep_maintained(&self, dir: &NodeDir) {
         let (mut failures, mut alerted, mut pause) = (0_u32, None::<Instant>, LOOK);
+        let mut report = |error: io::Error| {
+            if alerted.is_none_or(|at| at.elapsed() >= QUIET) {
+                alerted = Some(Instant::now());
+                alert(dir, Alert::Maintenance(error));
+            }
+        };
         loop {
-            let done = self.watched_round(dir).await;
+            let done = self.watched_round(&mut report).await;
             failures = if done.is_ok() { 0 } else { failures.saturating_add(1) };
             let is_routine = (1..=ROUTINE).contains(&failures);
             if let Err(error) = done
                 && !is_routine
-                && alerted.is_none_or(|at| at.elapsed() >= QUIET)
             {
-                alerted = Some(Instant::now());
-                alert(dir, Alert::Maintenance(io::Error::other(error)));
+                report(io::Error::other(error));
             }
             match failures {
                 0 => pause = self.await_due(pause).await,
@@ -120,7 +124,7 @@ impl<E: Consensus> Manager<E> {
     }
 
     /// Alerts while a round takes long. A panic, as in the caller's network, is a failure of that round.
-    async fn watched_round(&self, dir: &NodeDir) -> Result<(), ManagerError> {
+    async fn watched_round(&self, report: &mut impl FnMut(io::Error)) -> Result<(), ManagerError> {
         let mut round = pin!(AssertUnwindSafe(self.maintain_in_time()).catch_unwind());
         loop {
             if let Either::Left((done, _)) =
@@ -129,18 +133,17 @@ impl<E: Consensus> Manager<E> {
                 return done.unwrap_or_else(|_| Err(io::Error::other("it has panicked").into()));
             }
             let why = "it has run for 15 minutes: the log is large, or an unfinished snapshot keeps an old DEK";
-            alert(dir, Alert::Maintenance(io::Error::new(io::ErrorKind::TimedOut, why)));
+            report(io::Error::new(io::ErrorKind::TimedOut, why));
         }
     }
 
     /// Like [`Manager::maintain`], but fails at the deadline without a leader, and for payloads that do not open.
     async fn maintain_in_time(&self) -> Result<(), ManagerError> {
-        let _ = self.upkeep().await;
-        self.in_time(self.sync()).await.map_err(|error| match error {
-            ManagerError::OutcomeUnknown => io::Error::other(NO_LEADER).into(),
-            error => error,
-        })?;
-        match self.maintain_synced().await?.len() {
+        let sync = self.in_time(self.sync()).map(|synced| match synced {
+            Err(ManagerError::OutcomeUnknown) => Err(io::Error::other(NO_LEADER).into()),
+            synced => synced,
+        });
+        match self.maintain_after(sync).await?.len() {
             0 => Ok(()),
             count => Err(ManagerError::Failed(io::Error::new(
                 io::ErrorKind::InvalidData,

@@ -78,7 +78,7 @@ async fn a_snapshot_that_holds_up_the_maintenance_is_an_alert() {
     let store = nodeseal_testkit::open(Arc::new(SimFs::new()));
     let _unfinished = store.write_snapshot().unwrap().finish(LogId::new(1, Era::term(1)), &[]);
     let _ = store.keyring().rotate_dek(Reason::Requested).unwrap();
-    let alerts = alerts(store, Leaderless { has_quarters: true, ..Leaderless::default() }, 2).await;
+    let alerts = alerts(store, Leaderless { has_quarters: true, ..Leaderless::default() }, 5).await;
     let is_slow = |error: &io::Error| error.kind() == io::ErrorKind::TimedOut;
-    assert!(matches!(alerts.first(), Some(Alert::Maintenance(it)) if is_slow(it)), "{alerts:?}");
+    assert!(matches!(&alerts[..], [Alert::Maintenance(it)] if is_slow(it)), "{alerts:?}");
 }
