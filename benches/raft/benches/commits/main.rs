@@ -1,4 +1,5 @@
-//! Committed writes through openraft, sealed and in plaintext: `cargo bench -p move-in --bench commits`. It needs Linux.
+//! Committed writes through openraft, sealed and in plaintext. It needs Linux:
+//! `cargo bench --manifest-path benches/raft/Cargo.toml --bench commits`.
 //!
 //! An argument selects the rows that contain it, such as `-- '2 ms | 1 |'`, `-- restart`, `-- leak` or `-- checked`.
 //! `ROUNDS` sets the number of rounds. Each run has a process of its own, so that its memory is its own.
@@ -6,7 +7,7 @@
 #![allow(clippy::cast_precision_loss, reason = "statistics")]
 
 #[allow(dead_code, reason = "the peers take no snapshots")]
-#[path = "../../src/old/disk.rs"]
+#[path = "../../../../examples/move-in/src/old/disk.rs"]
 mod disk;
 mod node;
 mod on_raft_log;

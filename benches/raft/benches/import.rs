@@ -1,4 +1,4 @@
-//! The time and memory of an import: `cargo bench -p move-in --bench import`. It needs Linux.
+//! The time and memory of an import. It needs Linux: `cargo bench --manifest-path benches/raft/Cargo.toml --bench import`.
 //!
 //! The source is generated as it is read, so the process's memory is the import's. The peer writes the same bytes to a
 //! plain file, and syncs it once.
