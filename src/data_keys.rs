@@ -54,7 +54,10 @@ use stored::Stored;
 
 pub use crate::error::DataKeysError;
 
-/// A loaded set of DEKs, which seals values, log entries and streams. For values in a database, use [`SharedKeys`].
+/// The low-level calls beneath [`SharedKeys`]: a loaded set of DEKs, which seals values, log entries and streams.
+///
+/// **For values in a database, use [`SharedKeys`].** With these calls, you must follow the rules below yourself, and
+/// breaking one can lose rows.
 ///
 /// A handle comes only from stored bytes, and changes only when newer ones are loaded. Sealing and opening do no I/O. It is
 /// `Send + Sync` and cannot be cloned, so that no copy misses a [reload](DataKeys::reload): share it in an `RwLock`, and

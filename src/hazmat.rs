@@ -64,6 +64,7 @@ pub fn sha256(secret: &[u8]) -> [u8; 32] {
 /// Returns the kernel that seals and opens on this machine: `avx512`, `avx512-integers`, `avx512f`, `avx2`,
 /// `avx2-integers` or `portable`. In a build with `--cfg nodeseal_kernel="rustcrypto"`, it is `rustcrypto`.
 #[must_use]
+#[doc(alias = "backend")]
 pub fn kernel() -> &'static str {
     Kernel::current().name()
 }

@@ -1,4 +1,33 @@
-//! Keys and their life cycle, without any I/O.
+//! The keys that open a node's key file, and the rules of their life cycle.
+//!
+//! nodeseal uses envelope encryption. A node's data encryption key (DEK) encrypts its data, and never leaves its
+//! [key file](crate::keyring). You handle only the keys that open that file:
+//!
+//! | Key | Who holds it | What it opens |
+//! |---|---|---|
+//! | [`UnlockKey`] | the operator | every node of the cluster |
+//! | [`RecoveryKey`] | a safe, or several people with one [share](RecoveryShare) each | every node, if the unlock key is lost |
+//! | [`Passphrase`] | a person | one node |
+//!
+//! A [`LockRecord`] lets a node lock its key file for the unlock key, without knowing that key. An [`Identity`] names the
+//! cluster and the node to which the keys belong. Nothing in this module opens a file.
+//!
+//! # Examples
+//!
+//! ```
+//! use nodeseal::{RecoveryKey, UnlockKey};
+//!
+//! // The operator saves the text, and types it after a restart.
+//! let key = UnlockKey::generate()?;
+//! let typed: UnlockKey = key.to_text().parse()?;
+//! assert!(typed.ct_eq(&key));
+//!
+//! // Any two of three people can put the recovery key together.
+//! let recovery = RecoveryKey::generate()?;
+//! let shares = recovery.split(2, 3)?;
+//! assert_eq!(*RecoveryKey::combine(&shares[1..])?.to_text(), *recovery.to_text());
+//! # Ok::<(), nodeseal::Error>(())
+//! ```
 
 mod card;
 mod credential;

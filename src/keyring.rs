@@ -1,13 +1,34 @@
-//! The key file of a node, and the handles through which its keys are used.
+//! A node's key file: creating it, unlocking it, and rotating the keys in it.
 //!
-//! A node has one key file, `node.keys` in a directory of the caller's choice. It holds the node's DEKs and a few
-//! attachments (the node's TLS key, for example), sealed under a file key that is fresh at every write; the file key is
-//! wrapped in [slots](crate::glossary#slot), for the cluster's unlock key, a recovery key, passphrases and
-//! [providers](Provider). `docs/formats.md` specifies the format. A damaged key file is [healed](Keyring::healed) from
-//! its spare, `node.keys.spare`.
+//! A node has one key file, `node.keys`. It holds the node's data encryption keys (DEKs), and a few *attachments*, such
+//! as a TLS key. The file is encrypted, and has one [slot](crate::glossary#slot) for each way to open it: the cluster's
+//! unlock key, a recovery key, a passphrase, or a [`Provider`] such as a TPM or a key-management service.
 //!
-//! All calls block on the disk; none is `async`. Under an async runtime, call them where blocking
-//! is allowed (`spawn_blocking`).
+//! A [`Keyring`] is the unlocked file. It never returns a DEK: you encrypt through a [`Keyspace`] or a
+//! [`Store`](crate::Store). For a node with one log, a [`NodeDir`](crate::NodeDir) creates and unlocks the keyring for you.
+//!
+//! The key file and an anchor's file must not be symbolic links. A write refuses them, because the link's target would keep
+//! the old contents.
+//!
+//! A damaged key file is [healed](Keyring::healed) from its second copy, `node.keys.spare`. `docs/formats.md` specifies the
+//! format. All calls block on the disk, so under an async runtime, make them in `spawn_blocking`.
+//!
+//! # Examples
+//!
+//! ```
+//! use nodeseal::{Error, Identity, Keyring, Protector, UnlockKey};
+//!
+//! # let dir = tempfile::tempdir()?;
+//! let (me, key) = (Identity::new("prod", "node-1")?, UnlockKey::generate()?);
+//! Keyring::create(&dir, &me, Protector::unlock_key(&key), &[("tls-key", b"PEM")])?;
+//!
+//! // After a restart, only the right key opens the file.
+//! let wrong = Keyring::unlock(&dir, &me, &UnlockKey::generate()?);
+//! assert!(matches!(wrong, Err(Error::WrongKey)));
+//! let keyring = Keyring::unlock(&dir, &me, &key)?;
+//! assert!(keyring.attachment("tls-key").is_some_and(|pem| pem.expose() == b"PEM"));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 use core::fmt;
 use std::sync::Arc;
@@ -91,7 +112,7 @@ pub(crate) const PEER_SHARES: &str = "peer-shares";
 /// The size of the largest attachment, in bytes.
 const MAX_ATTACHMENT: usize = 64 << 10;
 
-/// An open, unlocked key file.
+/// A node's unlocked key file, which holds its data encryption keys (DEKs).
 ///
 /// Data is sealed and opened in a [`Keyspace`]: use [`Keyring::keyspace`] or a [`Store`](crate::Store).
 ///
@@ -122,6 +143,7 @@ const MAX_ATTACHMENT: usize = 64 << 10;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone)]
+#[doc(alias("envelope encryption", "keystore", "DEK"))]
 pub struct Keyring {
     shared: Arc<Shared>,
 }

@@ -1,54 +1,58 @@
-//! Embedded key management for cluster orchestrators.
+//! Encryption at rest and key management for cluster orchestrators.
 //!
-//! A node's data encryption keys (DEKs) are stored in a key file, wrapped for the cluster's unlock key. Its raft log,
-//! snapshots and votes are sealed under them. There is no daemon, no socket and no async runtime.
+//! nodeseal uses envelope encryption. Each node encrypts its raft log, snapshots and votes with a data encryption key
+//! (DEK) of its own. The DEK is stored in the node's key file, which the cluster's unlock key opens. To *seal* data is to
+//! encrypt and authenticate it. There is no daemon, no socket and no async runtime.
 //!
-//! | You have | Use | See it run, in the repository |
-//! |---|---|---|
-//! | a raft cluster with its own state machine | a [`NodeDir`] for each node, and `WithKeys` from a raft adapter | `cargo run -p own-state-machine` |
-//! | PostgreSQL, etcd, SQLite or another database | [`SharedKeys`], whose keys are stored beside the rows | `cargo run -p own-database -- sqlite` |
-//! | secrets to grant to services | the `cluster` module, and `Manager` from a raft adapter | `cargo run -p nodeseal-example-minimal` |
-//! | a raft log that must stay in your own storage | a [`Keyring`] and the [`seal`] module | `cargo run -p own-log` |
-//!
-//! The [glossary] defines the terms. The manual, in `docs/book` in the repository, has a page for each of these.
-//!
-//! On Windows, only the second way works: key files and stores are refused there. Memory is locked only on Linux.
+//! **This crate has not been audited.** `SECURITY.md` in the repository says what it does and does not protect against.
 //!
 //! # Examples
 //!
 //! ```
+//! use nodeseal::keyring::Way;
 //! use nodeseal::seal::{Era, LogId};
-//! use nodeseal::store::{Change, Options};
-//! use nodeseal::{Identity, Keyring, Protector, Store, UnlockKey};
+//! use nodeseal::store::Change;
+//! use nodeseal::{Identity, NodeDir, Protector, UnlockKey};
 //!
-//! # let dir = tempfile::tempdir()?;
-//! # let dir = dir.path();
-//! let me = Identity::new("prod", "m1")?;
-//! let unlock_key = UnlockKey::generate()?; // give `to_text()` to the operator
-//! let keyring = Keyring::create(dir.join("keys"), &me, Protector::unlock_key(&unlock_key), &[])?;
-//! let store = Store::create(dir.join("log"), &keyring, Options::new("raft"))?;
+//! # let path = tempfile::tempdir()?;
+//! let dir = NodeDir::new(&path, Identity::new("prod", "node-1")?, |alert| eprintln!("{alert}"));
 //!
+//! // Create the node once, and append an entry.
+//! let unlock_key = UnlockKey::generate()?; // the operator saves `to_text()`
+//! let store = dir.create(Protector::unlock_key(&unlock_key), &[])?;
 //! let mut change = Change::new();
-//! change.push(LogId::new(1, Era::term(1)), |out| out.extend_from_slice(b"hello"))?;
-//! store.apply(change)?; // encrypted and durable when it returns
-//! assert_eq!(store.state().last.index, 1);
+//! change.push(LogId::new(1, Era::term(1)), |entry| entry.extend_from_slice(b"hello"))?;
+//! store.apply(change)?; // encrypted and on disk when it returns
+//! drop(store);
+//!
+//! // At every start, unlock the key file and open the log.
+//! let keyring = dir.unlock(Some(Way::key(unlock_key)), || true)?;
+//! let (_id, entry) = dir.open(&keyring)?.entry(1)?.ok_or("the entry is missing")?;
+//! assert_eq!(entry.expose(), b"hello");
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! # Modules
+//! # The core
 //!
-//! - [`data_keys`]: DEKs that live in your own database, and the values, log entries and streams under them.
-//! - [`keyring`]: the key file, its slots, lock states, rotation and sweeps.
-//! - [`store`]: a durable sealed log in segment files, for any raft engine or none.
-//! - [`seal`]: the low-level calls beneath the store: records, batches, streams and cells.
-//! - [`key`]: unlock keys, recovery keys, passphrases and the lock record.
-//! - [`peers`]: managers that unlock each other after a restart.
-//! - [`secret`]: memory that is locked, excluded from core dumps and forks, and wiped.
-//! - [`grant`]: references to secrets, and the assignments that nodes receive.
-//! - [`audit`]: audit events for secrets and keys. [`audit_file`] stores them in a tamper-evident file.
-//! - [`id`] and [`time`]: object ids and timestamps.
-//! - [`fs`]: the file system interface, and a simulated file system that injects faults in tests.
-//! - [`hazmat`]: the raw secretbox. Most applications do not need it.
+//! | Module | Start at | Purpose |
+//! |---|---|---|
+//! | [`key`] | [`UnlockKey`] | the keys that an operator holds: the unlock key, a recovery key, a passphrase |
+//! | [`keyring`] | [`Keyring`] | a node's key file: unlocking it, and rotating its DEKs |
+//! | [`seal`] | [`seal::Log`] | encrypting log entries, snapshots and small values |
+//! | [`secret`] | [`secret::SecretBytes`] | memory that is wiped when it is dropped |
+//!
+//! A [`Store`] is a durable, encrypted log that is built on these four. A [`NodeDir`] runs one key file and one store, and
+//! is where most programs begin.
+//!
+//! | You have | Use | See it run, in the repository |
+//! |---|---|---|
+//! | a raft cluster with its own state machine | a [`NodeDir`] for each node, and `Manager` from a raft adapter | `cargo run -p own-state-machine` |
+//! | PostgreSQL, etcd, SQLite or another database | [`SharedKeys`], whose keys are stored beside the rows | `cargo run -p own-database -- sqlite` |
+//! | secrets to grant to services | the `cluster` module, and `Manager` from a raft adapter | `cargo run -p nodeseal-example-minimal` |
+//! | a raft log that must stay in your own storage | a [`Keyring`] and the [`seal`] module | `cargo run -p own-log` |
+//!
+//! The manual, in `docs/book` in the repository, has a tutorial and a page for each of these. The [glossary] defines the
+//! terms. On Windows, key files and stores are refused, so only a database works there.
 //!
 //! # Features
 //!
@@ -64,10 +68,6 @@
 //!   their own encoding, and `secret::exposed` serializes a secret field.
 //! - `tracing`: a sink that sends audit events to a `tracing` subscriber.
 //! - `upgrade`: the `upgrade` module, which converts what the first release stored.
-//!
-//! # Security
-//!
-//! This crate has not been audited. `SECURITY.md` describes what it does and does not protect against.
 //!
 //! # Unsafe code
 //!
@@ -124,6 +124,7 @@ pub mod upgrade;
 mod wal;
 mod wire;
 
+#[doc(inline)]
 pub use data_keys::{DataKeys, SharedKeys};
 #[doc(hidden)]
 #[expect(deprecated, reason = "an old name")]
@@ -132,12 +133,15 @@ pub use error::{
     BackupRefusal, Error, ErrorKind, ErrorLocation, KeyTextFault, Misuse, RecoveryFault, Result,
     SavedFault,
 };
+#[doc(inline)]
 pub use key::{
     Costs, DekId, Identity, LockRecord, Passphrase, Protection, Reason, RecoveryKey, Rekey,
     UnlockKey,
 };
+#[doc(inline)]
 pub use keyring::{Keyring, Keyspace, LockPolicy, LockedKeyring, Opened, Protector, Status, Sweep};
 pub use node_dir::{Alert, NodeDir};
+#[doc(inline)]
 pub use store::Store;
 
 /// The README's example must compile and run.

@@ -32,8 +32,8 @@ const ROTATE_AFTER: Duration = Duration::from_secs(30 * 24 * 3600);
 
 type FindAnchor = dyn Fn(&Keyring) -> Result<Arc<dyn Anchor>, WayError> + Send + Sync;
 
-/// A node's directory, with one key file and one log. It makes the node once, opens it at every start, and keeps it
-/// ready for the next one.
+/// A node's directory, with one key file and one log. It creates the node once, opens it at every start, and rotates its
+/// data encryption key (DEK).
 ///
 /// | Path | Contents |
 /// |---|---|
@@ -201,7 +201,8 @@ impl NodeDir {
         Self { rotate_after: age.map(|age| age.max(Duration::from_secs(1))), ..self }
     }
 
-    /// Returns the path of the node's audit file.
+    /// Returns the path of the node's audit file. A manager archives the file at 1 MiB, and you may delete the oldest
+    /// archives. Do not let logrotate rename or empty it or `audit.log.end`, or the next start fails.
     #[must_use]
     pub fn audit_path(&self) -> PathBuf {
         self.dir.join("audit.log")

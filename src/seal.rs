@@ -1,4 +1,33 @@
-//! Sealed records, cells and streams: bytes in, bytes out.
+//! Encryption of log entries, snapshots and small values, for storage of your own.
+//!
+//! To *seal* data is to encrypt it, authenticate it, and bind it to its position. To *open* it is to verify and decrypt
+//! it. These calls return bytes, and you store them. A [`Store`](crate::Store) does both for you.
+//!
+//! # Examples
+//!
+//! ```
+//! # use nodeseal::{Identity, Keyring, Protector, UnlockKey};
+//! use nodeseal::seal::{Era, LogId};
+//!
+//! # let dir = tempfile::tempdir()?;
+//! # let protector = Protector::unlock_key(&UnlockKey::generate()?);
+//! # let keyring = Keyring::create(dir.path(), &Identity::new("prod", "m1")?, protector, &[])?;
+//! let log = keyring.keyspace("raft")?.log();
+//!
+//! // Entry 8 of raft term 2, after an entry of the same term.
+//! let (id, previous) = (LogId::new(8, Era::term(2)), Era::term(2));
+//! let (record, guard) = log.seal(id, previous, b"set a=1")?;
+//! guard.durable(); // once `record` is on disk: until then, the guard keeps its key from being dropped
+//! assert_eq!(log.open(id, previous, &record)?.expose(), b"set a=1");
+//!
+//! // It does not open at another position.
+//! assert!(log.open(LogId::new(9, Era::term(2)), previous, &record).is_err());
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! # Formats
+//!
+//! A [`Log`] seals records, [`Streams`] seals streams, and [`Cells`] seals cells.
 //!
 //! | format | first byte | purpose | longer than its plaintext by |
 //! |---|---|---|---|
@@ -72,6 +101,7 @@ pub(crate) const MAX_PLAINTEXT: usize = 1 << 30;
 /// **Dropping the guard counts as an acknowledgment.** If that happens before the data is stored, a sweep in between
 /// does not see the data and destroys its DEK.
 #[must_use = "say that it is durable once it is"]
+#[doc(alias = "guard")]
 pub struct InFlight(Pin);
 
 impl InFlight {

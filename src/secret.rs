@@ -1,9 +1,26 @@
-//! Memory for secrets: 32-byte keys, long-lived payloads, and transient bytes of any length.
+//! Memory for secrets, which is wiped when it is dropped.
+//!
+//! A [`SecretKey`] holds a key of 32 bytes, [`GuardedBytes`] a secret that lives long, and [`SecretBytes`] one that is in
+//! transit, such as a decrypted log entry. To read one, call `expose`.
 //!
 //! | | memory | wiped |
 //! |---|---|---|
 //! | [`SecretKey`], [`GuardedBytes`] | guarded: locked, not in core dumps, not in forked processes | on drop |
 //! | [`SecretBytes`] | ordinary | on drop, and when it grows or shrinks |
+//!
+//! # Examples
+//!
+//! ```
+//! use nodeseal::secret::SecretBytes;
+//!
+//! let mut password = SecretBytes::new();
+//! password.extend_from_slice(b"correct horse");
+//! assert_eq!(password.expose(), b"correct horse");
+//! assert_eq!(format!("{password:?}"), "SecretBytes(13 bytes)");
+//! drop(password); // overwrites the bytes before it frees them
+//! ```
+//!
+//! # What the types guarantee
 //!
 //! All are filled in place, and are wiped even if filling fails halfway. None can be cloned, compared with `==` or
 //! serialized, and their `Debug` shows no contents. They implement `secrecy`'s [`ExposeSecret`], as does every key type

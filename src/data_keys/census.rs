@@ -37,6 +37,7 @@ const MAX_LEN: usize = 16 << 20;
 /// assert_eq!(census.tally("secrets").map(|tally| tally.plaintext()), Some(1));
 /// # Ok::<(), Error>(())
 /// ```
+#[doc(alias = "reference count")]
 pub struct Census {
     names: Arc<Names>,
     /// A tally of nothing, which lists every DEK.

@@ -36,8 +36,9 @@ pub use worker::block_on;
 /// The number of times that a step is tried while it loses races against other nodes.
 const ATTEMPTS: usize = 64;
 
-/// One node's use of the keys in a [`Database`]: guarded writes, reads, key changes, re-sealing and repairs. The
-/// manual's page "In your own database" has the procedures.
+/// Encryption of the values in your own [`Database`], under keys that are stored beside them and that all nodes share.
+///
+/// It writes, reads, changes keys, re-encrypts and repairs. The manual's page "In your own database" has the procedures.
 ///
 /// Clones share the loaded keys, and one thread that unlocks them. The futures are `Send` and need no runtime: see
 /// [`block_on`]. Each may be dropped at any point. Its write may then still commit.
@@ -73,6 +74,7 @@ const ATTEMPTS: usize = 64;
 /// - `NeedsRepair`, `Replaced` or `Restored` if the stored keys are not to be followed. Reads continue with the loaded
 ///   keys.
 /// - `Contended` if it lost 64 races in a row.
+#[doc(alias("column encryption", "field-level encryption"))]
 pub struct SharedKeys<D> {
     db: Arc<D>,
     node: Arc<Node>,

@@ -45,6 +45,7 @@ const NAME: &str = "NSRECOVERY-1";
 /// assert!(record.is_recovered_with(&RecoveryKey::from_text(&paper)?));
 /// # Ok::<(), nodeseal::Error>(())
 /// ```
+#[doc(alias("Shamir", "escrow"))]
 pub struct RecoveryKey(SecretKey);
 
 impl RecoveryKey {

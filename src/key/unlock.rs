@@ -15,7 +15,7 @@ const PREFIX: &str = "SWMKEY-1-";
 /// 32 bytes in base64 without padding.
 const BODY_LEN: usize = 43;
 
-/// The cluster's unlock key (KEK), 32 bytes.
+/// The key that opens every node's key file: the cluster's key encryption key (KEK), of 32 bytes.
 ///
 /// # Format
 ///
@@ -34,6 +34,7 @@ const BODY_LEN: usize = 43;
 /// assert!(key.ct_eq(&again));
 /// # Ok::<(), nodeseal::Error>(())
 /// ```
+#[doc(alias("KEK", "key encryption key", "master key"))]
 pub struct UnlockKey(SecretKey);
 
 impl SecretKey {

@@ -15,6 +15,7 @@ use crate::fs::{self, Fs, RealFs};
 /// The [epoch](Keyring::epoch) of a key file counts its changes. The keyring calls these methods from
 /// [`Keyring::set_anchor`] onward, and they may block. They must not use that keyring or its stores: the keyring holds
 /// its locks while it waits for them.
+#[doc(alias("rollback protection", "monotonic counter"))]
 pub trait Anchor: Send + Sync {
     /// Returns the highest epoch that it was given, or 0.
     ///

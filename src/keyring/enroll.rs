@@ -327,6 +327,7 @@ impl Keyring {
     ///
     /// Returns the reason why the way does not open the file. A passphrase whose costs exceed [`Costs::CEILING`] cannot
     /// be checked.
+    #[doc(alias = "test unlock")]
     pub fn drill(&self, way: Way) -> Result<(), WayError> {
         self.note_proven(way.drill(&self.shared().read_file()?)?);
         Ok(())

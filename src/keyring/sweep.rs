@@ -58,6 +58,7 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[must_use = "a sweep does nothing until it is finished"]
+#[doc(alias("key garbage collection", "gc"))]
 pub struct Sweep {
     /// `None` once it is finished, so that it no longer holds the key file's lock.
     shared: Option<Arc<Shared>>,

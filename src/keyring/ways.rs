@@ -51,6 +51,7 @@ const SHOWN: usize = 200;
 /// # Ok(())
 /// # }
 /// ```
+#[doc(alias("KMS", "HSM", "TPM", "auto-unseal", "unlock method"))]
 pub trait Provider: Send + Sync {
     /// Returns a blob of at most [`MAX_BLOB`](super::MAX_BLOB) bytes, from which [`Provider::unwrap`] recovers
     /// `secret`. The blob is stored unsealed in the key file, so nobody else must be able to recover the secret from

@@ -85,6 +85,7 @@ impl Log {
     /// # Errors
     ///
     /// Fails like [`Log::seal_batch`].
+    #[doc(alias = "encrypt")]
     pub fn seal(&self, id: LogId, prev: Era, plaintext: &[u8]) -> Result<(Vec<u8>, InFlight)> {
         let mut record = Zeroizing::new([&[0; RECORD_OVERHEAD], plaintext].concat());
         let guard = self.seal_in_place(id, prev, &mut record)?;
@@ -96,6 +97,7 @@ impl Log {
     /// # Errors
     ///
     /// Fails like [`Log::open_in_place`].
+    #[doc(alias = "decrypt")]
     pub fn open(&self, id: LogId, prev: Era, record: &[u8]) -> Result<SecretBytes> {
         let mut copy = SecretBytes::from(record);
         let len = self.open_in_place(id, prev, copy.expose_mut())?.len();

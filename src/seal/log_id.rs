@@ -10,6 +10,7 @@ use crate::error::{Misuse, Result};
 /// In raft that is the term. Where an engine can have several leaders in one term (openraft by
 /// default), it is [`Era::of_leader`]. Without raft it is [`Era::NONE`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[doc(alias = "term")]
 pub struct Era(u64);
 
 impl Era {

@@ -23,6 +23,7 @@ use zeroize::{Zeroize, optimization_barrier};
 /// # Ok::<(), std::io::Error>(())
 /// ```
 #[derive(Default)]
+#[doc(alias = "zeroize")]
 pub struct SecretBytes(pub(super) Vec<u8>);
 
 impl SecretBytes {

@@ -74,10 +74,7 @@ impl Store {
     ///
     /// `path` may be on any disk, and is opened through the store's `Fs`.
     ///
-    /// It may hold an empty file, or an earlier backup of this store. One that
-    /// is damaged, or from before an accepted loss, is [kept](StoreBackupInfo::kept) under another name. A killed
-    /// process leaves a [temporary file](StoreBackupInfo::temporary) behind. A backup that is ahead of this store is
-    /// kept too, and the new one is refused.
+    #[doc = include_str!("backup/paths.md")]
     ///
     /// # Errors
     ///

@@ -118,6 +118,7 @@ pub enum RotationStep {
 /// ```
 ///
 /// [`Misuse::NotShown`]: crate::Misuse::NotShown
+#[doc(alias = "re-encrypt")]
 pub struct Rotation {
     store: Store,
     budget: u64,

@@ -41,6 +41,7 @@ use crate::entry::{EntryData, stored};
 /// ```
 #[derive(Debug)]
 #[must_use = "the store does not open until the import is finished"]
+#[doc(alias = "migrate")]
 pub struct Import<C: RaftTypeConfig> {
     shared: Shared<C::NodeId, C::Node, C::D>,
 }

@@ -106,7 +106,7 @@ where
     F: RaftNetworkFactory<C> + Forward<C> + Clone,
 {
     /// Like [`Manager::start`], with your own state machine inside a [`WithKeys`]. It writes no key command by itself, so a
-    /// cluster that is moving in uses it in place of [`Manager::open_with`].
+    /// cluster that is migrating uses it in place of [`Manager::open_with`].
     ///
     /// # Errors
     ///

@@ -42,6 +42,7 @@ use crate::{Types, convert};
 /// ```
 #[derive(Debug)]
 #[must_use = "the store does not open until the import is finished"]
+#[doc(alias = "migrate")]
 pub struct Import<C: RaftTypeConfig> {
     shared: Shared<C::NodeId, C::Node, C::D>,
 }

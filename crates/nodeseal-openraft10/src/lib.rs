@@ -1,10 +1,10 @@
 //! The secrets of a cluster on openraft 0.10, and openraft's storage on nodeseal's [`Store`](nodeseal::Store).
 //!
 //! [`Manager`] provides everything except the network. If you have a state machine of your own, implement
-//! [`Application`] and call [`Manager::start_with`]. For the cluster's secrets alone, call [`Manager::start`].
+//! [`Application`] and call [`Manager::open_with`]. For the cluster's secrets alone, call [`Manager::open`].
 //!
 //! Commands are stored with postcard, which has [limits](nodeseal_raft::Data), unless you choose JSON as the store's
-//! [`Encoding`]. **A node that already has a log moves in with an [`Import`]**, and out again with an [`Export`].
+//! [`Encoding`]. **A node that already has a log migrates with an [`Import`]**, and back with an [`Export`].
 //!
 //! [`LogStore`] stores openraft's log and vote. Entries are readable when `append` returns, and are
 //! acknowledged as durable after an fsync, which concurrent appends share. Votes go through the

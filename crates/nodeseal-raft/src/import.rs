@@ -53,6 +53,7 @@ const BATCH: usize = 1 << 20;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[must_use = "the store does not open until the import is finished"]
+#[doc(alias = "migrate")]
 pub struct Import<N, M, D> {
     /// A call that fails does not put it back.
     store: Option<Store>,

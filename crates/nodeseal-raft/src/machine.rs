@@ -39,6 +39,9 @@ use crate::{Data, Log, NodeId, Snapshot, SnapshotReader, Snapshots, Transfer};
 /// the first line. Returns the name under which the old file is kept, if there was one. The call
 /// waits for the disk.
 ///
+/// Pass the store from [`NodeDir::open`](nodeseal::NodeDir::open), and then start the manager. Its duties then list
+/// `Duty::BeginIncarnation`, which ends once you propose the request from `manager.view().next_incarnation()?`.
+///
 /// # Errors
 ///
 /// Fails like [`Replica::with_new_audit`] and [`Store::apply`]. Retry after an error.

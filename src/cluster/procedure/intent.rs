@@ -18,6 +18,7 @@ use crate::keyring::SlotStatus;
 ///
 /// An intent names a result. Repeating it with the same keys resumes an interrupted change, and changes nothing after a
 /// complete one. Generate a new unlock key for each change, and have the operator save it first.
+/// Never use an earlier key again: only those that were in use at a leak are refused.
 ///
 /// Another change may follow before this one has finished. This one then succeeds if its key is still current or
 /// pending, and ends with [`KeyRefusal::Superseded`] if another key has replaced it. Only the same value or a clone
@@ -129,7 +130,7 @@ impl KeyIntent {
     /// and adds a payload key. `new` is `None` if the cluster is not locked.
     ///
     /// `group` lists the nodes that the raft engine replicates to, learners included. The eviction is refused until
-    /// `node` has left it.
+    /// `node` has left it. With a raft adapter's `WithKeys`, it can stay empty, because the manager checks the group itself.
     ///
     /// # Errors
     ///

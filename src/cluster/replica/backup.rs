@@ -29,7 +29,8 @@ impl<L> Replica<L> {
     ///
     /// A backup that is damaged, of an earlier incarnation or from before an accepted loss is
     /// [kept](BackupInfo::kept) under another name, once the new one is durable. One that is ahead of its own store is
-    /// kept too, and the new one is refused.
+    /// kept too, and the new one is refused. [`Store::backup`](crate::Store#backing-up-to-the-same-path) has the other rules
+    /// for the path.
     ///
     /// The replica of a raft adapter's `WithKeys` calls [`Store::backup`](crate::Store::backup) instead, whose rules then
     /// apply, so that the application's state is included. It fails if the key file cannot follow the lock record, and

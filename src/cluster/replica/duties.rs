@@ -15,6 +15,7 @@ use crate::store::{Change, Store};
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
+#[doc(alias = "pending action")]
 pub enum Duty {
     /// The audit file lacks events. Reopen the replica, or [restart the file](Replica::restart_audit) if that fails.
     RepairAudit,
@@ -32,9 +33,19 @@ pub enum Duty {
     /// lag, so remove the old one meanwhile.
     ReplaceRecoveryKey,
     /// Change the unlock key. Those who could read a manager's log or key file can forge key files for this one.
+    ///
+    /// It also follows a change that began while a manager had not followed the previous one. That manager may store the new
+    /// lock record under a DEK that an old key opens. Rotate once all managers have caught up.
     ChangeUnlockKey,
     /// These other managers have outdated or exposed keys. Start them and see to their duties, or remove them. After a
     /// leak, new secrets are sealed under the leaked payload key until then.
+    ///
+    /// If a manager is gone for good, remove it from the raft group, and [evict](crate::cluster::KeyIntent::evict) it. Two
+    /// cases need no eviction:
+    ///
+    /// - The node never held the log, like a learner with a wrong address, or its disk was erased. Remove it from the raft
+    ///   group, and propose [`Request::remove_node`](crate::cluster::Request::remove_node) with the name in this duty.
+    /// - A new node has taken its name, under a new raft id. If the old disk may still be read, declare a leak.
     AwaitManagers(Vec<NodeId>),
     /// Give these nodes new node keys. Their cards have leaked, with which a relay can forge assignments.
     ReplaceNodeKeys(Vec<NodeId>),
@@ -71,7 +82,8 @@ impl<L> Replica<L> {
     ///
     /// Do the first, let the managers run their maintenance, and ask again: one duty can bring another. The work is
     /// done when the list is empty on every manager. A manager that joined from a snapshot after a leak does not know
-    /// which node cards and unlock keys have leaked.
+    /// which node cards and unlock keys have leaked. Unlike a raft adapter's `Manager::duties`, this call does not know of a
+    /// member that has never reported its keys.
     ///
     /// # Examples
     ///

@@ -37,6 +37,7 @@ pub struct PassReport {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
+#[doc(alias = "pending action")]
 pub enum DatabaseDuty {
     /// Rows need DEKs that a restore removed. Do not restart this node, and call `repair` on it.
     Repair,

@@ -48,6 +48,7 @@ impl<D: Database> SharedKeys<D> {
     /// # Errors
     ///
     /// Fails like [`SharedKeys::create_tenant`].
+    #[doc(alias = "crypto-shredding")]
     pub async fn erase_tenant(&self, id: impl AsRef<[u8]>) -> Result<bool> {
         self.set_tenant(id.as_ref(), false).await
     }

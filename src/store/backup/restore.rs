@@ -93,6 +93,14 @@ impl VerifiedBackup {
     /// Use [`Protector::lock_record`](crate::Protector::lock_record) with the record of [`VerifiedBackup::keyring`],
     /// and then declare later leaks again. For a wrapped state machine, call the raft adapter's `restore_with` instead.
     ///
+    /// On a single node, use [`Protector::unlock_key`](crate::Protector::unlock_key) with your current key. If you
+    /// replicate the lock record yourself, restore the cluster like this:
+    ///
+    /// 1. Stop all nodes. The backup has the old membership, so restore the same file on every voter, under its old raft id.
+    /// 2. Create each keyring with `Protector::lock_record(&verified.keyring().lock_record())`.
+    /// 3. Accept the loss with `Change::clear_accepted`, or the adapter's `accept_loss`, and start the nodes.
+    /// 4. If a key has leaked since the backup, declare the leak again before you store anything new.
+    ///
     /// The store lacks whatever came after the backup, so [`Store::accepted`] lists
     /// [`Accept::HighWater`](crate::store::Accept::HighWater), and a raft member must not vote from it. The list
     /// also has the original's losses, with an older key file as [`Accept::Fence`](crate::store::Accept::Fence).

@@ -86,7 +86,7 @@ where
     /// Like [`Manager::open`], with your own state machine inside a [`WithKeys`](crate::WithKeys).
     /// `examples/own-state-machine` is a complete program.
     ///
-    /// The maintenance writes the cluster's keys to the log. **While any member has not moved in, use
+    /// The maintenance writes the cluster's keys to the log. **While any member has not migrated, use
     /// [`Manager::start_with`]**, or that member would store them in plaintext.
     ///
     /// # Errors

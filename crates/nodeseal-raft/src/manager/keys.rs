@@ -18,6 +18,12 @@ impl<E: Consensus> Manager<E> {
     ///
     /// When it returns, the change is committed, and this node has followed it. It does not wait for the other
     /// managers: [`Manager::duties`] lists what is left. After any error, call it again with the same intent to resume.
+    /// [`KeyRefusal::KeyInUse`] then means that the cluster already has your key, and [`KeyRefusal::Superseded`] that a later
+    /// change has replaced it.
+    ///
+    /// A leak pauses writes while each node verifies and hashes its files, so that nothing can be forged under the leaked
+    /// keys later. This call waits a minute for each command, so with several GiB, allow more with
+    /// [`Manager::with_deadline`]. Each node also builds several snapshots before its duties end.
     ///
     /// # Errors
     ///
@@ -102,6 +108,10 @@ impl<E: Consensus> Manager<E> {
     /// | [`Machine`](crate::machine::Machine) | the cluster's secrets and keys | [`restore`](crate::machine::restore) |
     /// | [`WithKeys`](crate::machine::WithKeys) | also the application's state and [the attachments](Manager::backup_without_attachments), as a [`StoreBackup`](nodeseal::store::StoreBackup) | [`restore_with`](crate::machine::restore_with) |
     /// | your own, around an [`AsyncReplica`](crate::machine::AsyncReplica) | the cluster's part, and **none of your state** | your own code |
+    ///
+    /// It needs a running majority. Without one, an adapter's
+    /// `manager.run(move |replica| replica.backup_without_attachments(path))`
+    /// saves what this node has, which may lack the latest writes.
     ///
     /// # Errors
     ///
