@@ -17,10 +17,9 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 use crate::key_service::KeyService;
-use crate::network::{Network, Node};
-use crate::node::{self, Manager};
+use crate::network::{Manager, Network, Node};
 use crate::rows::{Command, Put, Rows};
-use crate::{Result, operator, tls_key};
+use crate::{Result, node, operator, tls_key};
 
 pub struct Cluster {
     root: PathBuf,

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use nodeseal_openraft10::{
-    ClusterCommand, ClusterOutcome, Forward, Transfer, check_leader, write_as_leader,
+    ClusterCommand, ClusterOutcome, Forward, Transfer, WithKeys, check_leader, write_as_leader,
 };
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
@@ -16,8 +16,9 @@ use openraft::storage::Snapshot;
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{AnyError, BasicNode};
 
-use crate::node::Manager;
 use crate::rows::{Rows, Types};
+
+pub type Manager = nodeseal_openraft10::Manager<Types, Network, WithKeys<Types, Rows>>;
 
 #[derive(Clone)]
 pub struct Node {

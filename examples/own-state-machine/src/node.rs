@@ -5,13 +5,11 @@ use std::sync::Arc;
 
 use nodeseal::keyring::{FileAnchor, Provider, Way};
 use nodeseal::{Alert, Identity, NodeDir};
-use nodeseal_openraft10::{WithKeys, config, unlock};
+use nodeseal_openraft10::{config, unlock};
 
 use crate::Result;
-use crate::network::Network;
-use crate::rows::{Rows, Types};
-
-pub type Manager = nodeseal_openraft10::Manager<Types, Network, WithKeys<Types, Rows>>;
+use crate::network::{Manager, Network};
+use crate::rows::Rows;
 
 /// `anchor_path` is a file on another device, and `on_alert` wakes your operator.
 pub fn describe(

@@ -1,0 +1,123 @@
+//! The program of the manual's tutorial: `cargo run -p own-state-machine --bin tutorial`.
+#![allow(unreachable_pub, reason = "a program of several files")]
+
+mod network;
+mod rows;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::Duration;
+
+use nodeseal::cluster::KeyIntent;
+use nodeseal::keyring::Way;
+use nodeseal::{Identity, NodeDir, Protector, UnlockKey};
+use nodeseal_openraft10::{Json, config, unlock};
+use openraft::BasicNode;
+
+use network::{Manager, Network, Node};
+use rows::{Command, Put, Rows};
+
+type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
+
+/// Describes a node's directory, without touching a file.
+fn node_dir(root: &Path, id: u64) -> Result<NodeDir> {
+    let name = format!("node-{id}");
+    let me = Identity::new("prod", &name)?; // the cluster's name, then the node's
+    Ok(NodeDir::new(root.join(name), me, |alert| eprintln!("alert: {alert}")))
+}
+
+/// Unlocks a node with the key that the operator has typed, and starts raft on it.
+async fn start(root: &Path, id: u64, typed: &UnlockKey, network: &Network) -> Result {
+    let (dir, rows) = (node_dir(root, id)?, Rows::default());
+    let key = Way::read_saved(typed.to_text().as_bytes())?; // or from a file
+    let keyring = unlock(&dir, Some(key)).await?;
+    let opening =
+        Manager::open_with(id, config().into(), network.clone(), &dir, keyring, rows.clone());
+    let manager = opening.await?;
+    network.up().insert(id, Node { manager, rows });
+    Ok(())
+}
+
+/// Stops the nodes that are running.
+async fn stop_all(network: &Network) -> Result {
+    let nodes = std::mem::take(&mut *network.up());
+    for node in nodes.into_values() {
+        node.manager.stop().await?;
+    }
+    Ok(())
+}
+
+/// Waits until a node has caught up with the leader, and has no pending action.
+async fn wait_for(id: u64, network: &Network) -> Result {
+    let manager = network.node(id)?.manager;
+    for _ in 0..600 {
+        if manager.sync().await.is_ok() && manager.duties().await?.is_empty() {
+            return Ok(());
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    Err(format!("node {id} still has {:?}", manager.duties().await?).into())
+}
+
+#[tokio::main]
+async fn main() -> Result {
+    let temporary = tempfile::tempdir()?;
+    let (root, network) = (temporary.path(), Network::default());
+
+    // Create the first node. In production, the operator saves `key.to_text()` first.
+    let key = UnlockKey::generate()?;
+    node_dir(root, 1)?.create(Protector::unlock_key(&key), &[])?;
+
+    // Start it, and found a cluster of one.
+    start(root, 1, &key, &network).await?;
+    let first = network.node(1)?.manager;
+    first.raft().initialize(BTreeMap::from([(1, BasicNode::default())])).await?;
+    first.maintain().await?; // runs by itself too, but this waits for the election
+
+    // Write a value. It is encrypted and on disk when `write` returns.
+    let put = Put { key: "password".into(), value: "hunter2".into() };
+    first.write(Command::Put(Json::new(&put)?)).await??;
+    println!("node 1 has {}", network.node(1)?.rows.lock()["password"]);
+
+    // Add two nodes.
+    let record = first.view().lock_record().cloned().ok_or("the cluster is not locked")?;
+    for id in [2, 3] {
+        node_dir(root, id)?.create(Protector::lock_record(&record), &[])?;
+        start(root, id, &key, &network).await?;
+        first.raft().add_learner(id, BasicNode::default(), true).await?;
+        wait_for(id, &network).await?;
+    }
+    first.raft().change_membership(BTreeSet::from([1, 2, 3]), false).await?;
+    println!("node 3 has {}", network.node(3)?.rows.lock()["password"]);
+
+    // Rotate the unlock key. "alice" is the operator's name, for the audit files.
+    let new_key = UnlockKey::generate()?;
+    first.change_keys("alice", &KeyIntent::rotate(&new_key)).await?;
+    println!("pending: {:?}", first.duties().await?);
+    first.change_keys("alice", &KeyIntent::confirm(&new_key)).await?;
+    for id in 1..=3 {
+        wait_for(id, &network).await?;
+    }
+    println!("every node has followed");
+
+    // Stop all nodes. A clone of a manager would keep that node's files locked.
+    drop(first);
+    stop_all(&network).await?;
+
+    // Only the new key starts them again.
+    let refusal = start(root, 1, &key, &network).await.err().ok_or("the old key still works")?;
+    println!("with the old key: {refusal}");
+    for id in 1..=3 {
+        start(root, id, &new_key, &network).await?;
+    }
+    wait_for(3, &network).await?;
+    assert_eq!(network.node(3)?.rows.lock()["password"], "hunter2");
+    println!("after the reboot, node 3 still has the value");
+
+    stop_all(&network).await
+}
+
+#[test]
+fn the_value_outlasts_a_rotation_and_a_reboot() -> Result {
+    main()
+}
