@@ -1,10 +1,6 @@
 //! Runs the Rust blocks of the manual as doctests. `docs/book/check` fails if a page is missing here.
 
 #[cfg(doctest)]
-#[doc = include_str!("src/embed/data-keys.md")]
-mod data_keys {}
-
-#[cfg(doctest)]
 #[doc = include_str!("src/embed/databases.md")]
 mod databases {}
 

@@ -75,7 +75,7 @@ fn retire(dir: &Path) -> Result {
     Ok(fs::rename(dir.join("moved.tmp"), dir.join(LOG))?)
 }
 
-/// The operator's one-time command for a node that moves in. Its store comes from the import.
+/// The operator's one-time command for a node that migrates. Its store comes from the import.
 pub fn create_keys(dir: &Path, me: &Identity, protector: Protector) -> nodeseal::Result<Keyring> {
     Keyring::create(dir.join("keys"), me, protector, &[])
 }
