@@ -53,7 +53,7 @@ type FindAnchor = dyn Fn(&Keyring) -> Result<Arc<dyn Anchor>, WayError> + Send +
 /// | every 15 minutes | a [checkpoint](Keyring::checkpoint), if there is an anchor |
 /// | 15 minutes after the start, and then daily | a [check](NodeDir::check) of each provider that does not [depend on the boot](Provider::depends_on_boot) |
 /// | when the DEK [is old](NodeDir::rotate_after) | a new DEK |
-/// | after any rotation, also by a new unlock key or a leak | the log is re-sealed, and the old DEK is dropped |
+/// | within two minutes of a new DEK, also after a new unlock key or a leak | the log is re-sealed and the old DEK is dropped, [with two exceptions](NodeDir::rotate_after) |
 ///
 /// To stop the node, drop the store and the keyring. A step of the re-sealing or a call of the anchor that has begun
 /// ends first, and opening the node again in this process waits up to two seconds for that.
@@ -187,15 +187,15 @@ impl NodeDir {
     }
 
     /// Sets the age at which the DEK is replaced and the log is re-sealed. The default is 30 days, and less than a second
-    /// counts as one. The re-sealing begins within a minute, and continues after the next start if it is interrupted.
+    /// counts as one. A re-sealing that is interrupted continues after the next start.
     ///
     /// Backups still open afterward, but an earlier copy of the log opens only with the key file of its time. Each
     /// rotation adds a segment until the log is purged. A DEK that is dated `age` or more in the future is replaced too,
     /// once the clock has had an hour to be set.
     ///
-    /// If the keyring seals anything besides the log, the timer neither replaces the DEK nor re-seals, and an old DEK is an
-    /// [`Alert::Rotation`]. Pass `None` then. That turns the timer off, so a manager or
-    /// [your own code](crate::store::Rotation) must finish every rotation.
+    /// With `None`, or if the keyring seals anything besides the log, the timer neither replaces the DEK nor re-seals the log.
+    /// A manager or [your own code](crate::store::Rotation) must then finish every rotation. In the second case, pass `None`,
+    /// or a DEK that reaches its age is an [`Alert::Rotation`].
     #[must_use]
     pub fn rotate_after(self, age: Option<Duration>) -> Self {
         Self { rotate_after: age.map(|age| age.max(Duration::from_secs(1))), ..self }

@@ -19,7 +19,7 @@ pub(super) fn look(
     watch: &Watch,
     age: Duration,
     open_for: Duration,
-    steps: &mut u64,
+    steps: &mut Option<u64>,
 ) -> Result<()> {
     let Some(store) = watch.store() else { return Ok(()) };
     let (status, now) = (store.keyring().status(), Time::now().seconds());
@@ -31,7 +31,9 @@ pub(super) fn look(
         return if is_due || is_by_age { Err(SHARED.into()) } else { Ok(()) };
     }
     let has_begun = !status.running.and(status.queued).is_empty();
-    let is_idle = core::mem::replace(steps, store.rotation_steps()) == *steps;
+    // A rotation is idle only if the previous look saw it too: a manager may first be building a snapshot.
+    let seen = (has_begun || is_due).then(|| store.rotation_steps());
+    let is_idle = core::mem::replace(steps, seen) == seen;
     match (has_begun, is_due) {
         (false, false) => Ok(()),
         (false, true) => store.keyring().rotate_dek(Reason::Age).map(drop),

@@ -65,7 +65,7 @@ pub enum Alert {
     },
     /// The anchor was not raised, so it does not cover the latest entries.
     Anchor(Error),
-    /// A DEK that has reached its age was not replaced, or a replaced one was not dropped.
+    /// A DEK that has reached its age was not replaced, or the timer could not finish a rotation.
     Rotation(Error),
     /// A manager's maintenance has failed three times in a row, as it does without a leader or if secrets do not open. Or
     /// it has run for 15 minutes.

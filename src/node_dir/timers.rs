@@ -56,7 +56,7 @@ impl NodeDir {
     }
 
     fn keep_rotating(&self, watch: &Watch, age: Duration) {
-        let (opened, mut reported, mut steps) = (Instant::now(), Reported::default(), 0);
+        let (opened, mut reported, mut steps) = (Instant::now(), Reported::default(), None);
         while watch.sleep(age.min(LOOK).min(self.tick)) {
             if let Err(error) = age::look(watch, age, opened.elapsed(), &mut steps)
                 && reported.is_due(age::HOUR)

@@ -61,7 +61,7 @@ fn the_timer_reseals_after_a_change_of_the_keys() {
             1 => keyring.change_unlock_key(&key(3)).unwrap(),
             _ => leak(keyring),
         }
-        look(&watch, DAY, DAY, &mut store.rotation_steps()).unwrap();
+        look(&watch, DAY, DAY, &mut Some(store.rotation_steps())).unwrap();
         assert!(matches!(deks(keyring)[..], [one] if !old.contains(&one)), "{event}");
     }
     assert_entries(&store, ENTRIES);
@@ -72,7 +72,7 @@ fn a_requested_rotation_beside_another_keyspace_is_left_to_its_caller() {
     let mut store = start(&Machine::empty().made().bare().rotate_after(None), Some(1)).unwrap();
     let ([watch], _rows) = (store.watches(), store.keyring().keyspace("rows").unwrap());
     let _ = store.keyring().rotate_dek(Reason::Requested).unwrap();
-    look(&watch, DAY, DAY, &mut 0).unwrap();
+    look(&watch, DAY, DAY, &mut Some(0)).unwrap();
     assert_eq!(deks(store.keyring()).len(), 2);
 }
 
@@ -111,13 +111,16 @@ fn a_stop_ends_a_rotation_and_the_next_start_resumes_it() {
 #[test]
 fn it_leaves_the_resealing_to_another_rotation_while_that_advances() {
     let mut store = start(&begun().0.bare().rotate_after(None), Some(1)).unwrap();
-    let ([watch], mut steps) = (store.watches(), 0);
-    let _ = store.rotation().step().unwrap();
-    let left = [(); 2].map(|()| {
+    let ([watch], mut steps) = (store.watches(), None);
+    // The other rotation has not begun at the first look, and has made a step before the second.
+    let left = [false, true, false].map(|advances| {
+        if advances {
+            let _ = store.rotation().step().unwrap();
+        }
         look(&watch, DAY, DAY, &mut steps).unwrap();
         deks(store.keyring()).len()
     });
-    assert_eq!(left, [2, 1]);
+    assert_eq!(left, [2, 2, 1]);
 }
 
 #[test]
@@ -127,7 +130,7 @@ fn a_power_cut_at_any_point_loses_nothing_and_the_rotation_ends() {
         let mut store = start(&machine.bare().rotate_after(None), Some(1)).unwrap();
         let [watch] = store.watches();
         cut.inspect(|at| machine.disk.cut_at(*at));
-        look(&watch, DAY, DAY, &mut 0).map(|()| store)
+        look(&watch, DAY, DAY, &mut Some(0)).map(|()| store)
     };
     let stride = if std::env::var_os("NODESEAL_FULL").is_some() { 1 } else { 7 };
     for at in (0..).step_by(stride) {
