@@ -15,7 +15,8 @@
 //! use nodeseal::{Identity, NodeDir, Protector, UnlockKey};
 //!
 //! # let path = tempfile::tempdir()?;
-//! let dir = NodeDir::new(&path, Identity::new("prod", "node-1")?, |alert| eprintln!("{alert}"));
+//! let me = Identity::new("prod", "node-1")?; // the cluster's name, then the node's
+//! let dir = NodeDir::new(&path, me, |alert| eprintln!("{alert}"));
 //!
 //! // Create the node once, and append an entry.
 //! let unlock_key = UnlockKey::generate()?; // the operator saves `to_text()`

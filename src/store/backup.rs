@@ -78,7 +78,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// - [`Error::BackupRefused`] if anything else is at `path`, if the unlock key is exposed, or with
+    /// - [`Error::BackupRefused`] if the rules above refuse `path`, if the unlock key is exposed, or with
     ///   [`Accept::OlderKeyFile`]. In the last two cases, use [`Store::backup_with`].
     /// - [`Error::Busy`] if another backup blocks `path` for a minute.
     /// - Any error of [`Store::read`] or [`Store::snapshot`]: a backup is whole, or is not written.

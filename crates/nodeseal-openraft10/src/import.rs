@@ -16,7 +16,7 @@ use crate::{Types, convert};
 ///
 /// **Make the old log unopenable before openraft starts on the store.** The old program would vote twice from it, so
 /// an [`Export`](crate::Export) is the only way back from then on. [`nodeseal_raft::Import`] has the rules, and the
-/// manual's page "Moving a running cluster in" the steps for a cluster. All calls wait for the disk.
+/// manual's page "Migrating a running cluster" the steps for a cluster. All calls wait for the disk.
 ///
 /// # Examples
 ///

@@ -27,7 +27,7 @@ const BATCH: usize = 1 << 20;
 /// nothing of your old log, and would start without your data.
 ///
 /// **Make the old log unopenable before the engine starts on the store.** The old program would vote twice from it, so
-/// an [`Export`](crate::Export) is the only way back from then on. The manual's page "Moving a running cluster in" has
+/// an [`Export`](crate::Export) is the only way back from then on. The manual's page "Migrating a running cluster" has
 /// the steps for a cluster.
 ///
 /// # Examples

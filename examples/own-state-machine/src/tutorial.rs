@@ -98,9 +98,9 @@ async fn main() -> Result {
     for id in 1..=3 {
         wait_for(id, &network).await?;
     }
-    println!("every node has followed");
+    println!("every node uses the new key");
 
-    // Stop all nodes. A clone of a manager would keep that node's files locked.
+    // Stop all nodes. A clone of a manager or of its keyring would keep the files locked.
     drop(first);
     stop_all(&network).await?;
 

@@ -15,7 +15,7 @@ use crate::{Data, Encoding};
 /// block. **An error stops the node**, so put the refusal of a command in its reply.
 ///
 /// The wrapper seals the log and the snapshots, but not the application's own files: use [`nodeseal::DataKeys`] for
-/// those. The manual's pages under "With your own state machine" cover a cluster's whole life.
+/// those. The manual's page "With your own state machine" has the steps.
 ///
 /// # Examples
 ///
