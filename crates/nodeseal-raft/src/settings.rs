@@ -20,7 +20,7 @@ impl Settings {
     }
 
     /// Limits the total size of the entries in one message to a follower, in bytes. The default is
-    /// 1 MiB. A larger entry is sent on its own.
+    /// 1 MiB. A larger entry is sent on its own. The messages to a follower shrink by themselves while they do not arrive.
     #[must_use]
     pub const fn read_limit(mut self, bytes: NonZeroUsize) -> Self {
         self.read_limit = bytes;

@@ -110,7 +110,8 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     /// or stop the leader by its size or its encoding. One that makes [`Application::apply`] fail still stops the nodes.
     ///
     /// Call it on the leader. Like openraft's `client_write`, it neither forwards nor has a deadline. Your network must
-    /// carry 1 MiB within openraft's `heartbeat_interval`, or raise that: an append that always times out blocks all writes.
+    /// carry your largest command within an append's `soft_ttl`, which is three quarters of openraft's `heartbeat_interval`, or
+    /// raise that: an entry that always times out blocks all later ones. Batches of smaller commands shrink to fit.
     ///
     /// # Examples
     ///

@@ -41,6 +41,33 @@ async fn a_read_for_a_follower_is_limited_in_bytes() {
     assert_eq!(log.read::<String, String>(..).await.unwrap().len(), 7);
 }
 
+/// The link carries 20 entries in time. A transport may read several messages ahead before it learns of a timeout.
+#[tokio::test]
+async fn a_reader_shrinks_a_message_that_is_read_again_and_then_recovers() {
+    let log = new(Settings::new());
+    append(&log, (0..3000).map(|index| entry(1, index, 1000))).await.unwrap();
+    let most = limited(&log, 0, 3000).await.len();
+    for ahead in [0, 30] {
+        let (reader, mut repeats) = (log.reader(), 0);
+        loop {
+            let mut next = limited(&reader, 0, 3000).await.len() as u64;
+            if next <= 20 {
+                break;
+            }
+            for _ in 0..ahead {
+                next += limited(&reader, next, 3000).await.len() as u64;
+            }
+            repeats += 1;
+            assert!(repeats < 10, "{ahead}");
+        }
+        assert_eq!(limited(&log.reader(), 0, 3000).await.len(), most, "another follower");
+        for start in 1..150 {
+            limited(&reader, start, start + 1).await;
+        }
+        assert_eq!(limited(&reader, 150, 3000).await.len(), most);
+    }
+}
+
 #[tokio::test]
 async fn a_read_for_a_follower_begins_where_it_is_to_begin_or_is_empty() {
     let log = new(Settings::new().snapshots_elsewhere());
