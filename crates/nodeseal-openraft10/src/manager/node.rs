@@ -18,6 +18,10 @@ use crate::{Types, WithKeys};
 /// Returns openraft's defaults with longer timeouts. Its own are too short for entries and snapshots that wait for an
 /// fsync.
 ///
+/// `install_snapshot_timeout` is five minutes, because it covers the transfer and the installation of a whole snapshot. Its
+/// `soft_ttl` is three quarters of that. Raise it if your snapshots take longer. A link that goes silent is noticed only as
+/// late, unless your network also limits the time of each piece.
+///
 /// # Examples
 ///
 /// ```
@@ -30,7 +34,7 @@ pub fn config() -> Config {
         heartbeat_interval: 150,
         election_timeout_min: 600,
         election_timeout_max: 1200,
-        install_snapshot_timeout: 10_000,
+        install_snapshot_timeout: 300_000,
         ..Config::default()
     }
 }
