@@ -50,6 +50,8 @@ where
     /// deadline. Lasting failures are [alerts](nodeseal::Alert), and so is any end of openraft but [`Manager::stop`].
     /// Dropping the last clone of the manager also shuts openraft down, so that it never runs unmaintained.
     ///
+    /// If you drop this future, a step that has begun still ends. The next start waits up to two seconds for that.
+    ///
     /// # Examples
     ///
     /// ```
