@@ -276,6 +276,12 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     /// and the audit file are released soon after the last handle is dropped. Opening them
     /// again in this process [waits for that](nodeseal_raft::Log).
     ///
+    /// These also keep the files after this call has returned `Ok`, so opening them can still fail:
+    ///
+    /// - A clone of the manager or of its keyring, and a job from [`Manager::run`] that has begun.
+    /// - A snapshot that is being built, until [`Application::save`] returns.
+    /// - A snapshot that is being sent to a member that is frozen, for up to openraft's `install_snapshot_timeout`.
+    ///
     /// # Errors
     ///
     /// Returns an error if the store fails, or if a task of openraft panicked.

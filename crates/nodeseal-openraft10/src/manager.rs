@@ -275,8 +275,12 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     /// and the audit file are released soon after the last handle is dropped. Opening them
     /// again in this process [waits for that](nodeseal_raft::Log).
     ///
-    /// A leader's call to a member that is frozen keeps a handle until it returns, so your network must apply the
-    /// timeout in its `RPCOption`.
+    /// These also keep the files after this call has returned `Ok`, so opening them can still fail:
+    ///
+    /// - A clone of the manager or of its keyring, and a job from [`Manager::run`] that has begun.
+    /// - A snapshot that is being built, until [`Application::save`] returns.
+    /// - A [`Transfer`] or [`Snapshots`] that your network still has.
+    /// - A leader's call to a member that is frozen, until it returns. So apply the timeout in each `RPCOption`.
     ///
     /// # Errors
     ///
