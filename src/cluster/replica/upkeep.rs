@@ -128,8 +128,15 @@ impl<L> Replica<L> {
     /// It is also `true` while one log entry of the only manager is the last copy of the key of stored payloads.
     #[must_use]
     pub fn wants_snapshot(&self, store: &Store) -> bool {
+        self.keeps_replaced_keys(store) || self.payloads_are_at_risk(store)
+    }
+
+    /// Returns the first condition of [`Replica::wants_snapshot`]. It is public for `nodeseal-raft`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn keeps_replaced_keys(&self, store: &Store) -> bool {
         let retired = self.cluster().notes.retired;
-        store.state().purged.index < retired || self.payloads_are_at_risk(store)
+        store.state().purged.index < retired
     }
 
     /// Returns `true` if one bad bit in the log could cost every payload. A snapshot has a spare.

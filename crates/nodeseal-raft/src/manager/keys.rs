@@ -90,14 +90,25 @@ impl<E: Consensus> Manager<E> {
     /// can only count the reports: the id is then `unknown`, and the report of a manager that has left the raft group
     /// counts until you remove its node.
     ///
+    /// For a manager from an adapter's `open` or `open_with`, the last duty is [`Duty::Maintain`], until the entries that
+    /// hold replaced keys are purged. That takes a snapshot, for which a full disk must first get room. After another start,
+    /// the list can be empty sooner: [`Replica::wants_snapshot`](nodeseal::cluster::Replica::wants_snapshot) tells.
+    ///
     /// # Errors
     ///
     /// Fails with [`ManagerError::Failed`] if a thread of the store panics.
     pub async fn duties(&self) -> Result<Vec<Duty>, ManagerError> {
         // In this order, so that a report which arrives in between is judged by one of the two.
         let members = Members::of(&self.engine, &self.replica)?;
-        let mut duties = self.replica.on_store(|replica, store| Ok(replica.duties(store))).await?;
+        let found = self.replica.on_store(|replica, store| {
+            Ok((replica.duties(store), replica.keeps_replaced_keys(store)))
+        });
+        let (mut duties, is_unpurged) = found.await?;
         members.add_to(&mut duties)?;
+        // Released programs that call `maintain` themselves may not do so for this duty.
+        if duties.is_empty() && is_unpurged && self.running.is_some() {
+            duties.push(Duty::Maintain);
+        }
         Ok(duties)
     }
 
