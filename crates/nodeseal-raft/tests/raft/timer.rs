@@ -1,13 +1,17 @@
 //! The spawned maintenance over a long time.
 
 use std::io;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use futures_channel::mpsc::{UnboundedSender, unbounded};
+use futures_channel::oneshot;
+use futures_util::StreamExt;
+use nodeseal::cluster::Request;
 use nodeseal::fs::SimFs;
 use nodeseal::seal::{Era, LogId};
-use nodeseal::{Alert, Identity, NodeDir, Reason, Store};
+use nodeseal::{Alert, Identity, NodeDir, Reason, Store, UnlockKey};
 use nodeseal_raft::Log;
 use nodeseal_raft::machine::{AsyncReplica, ClusterCommand};
 use nodeseal_raft::manager::{Consensus, Manager, Written};
@@ -81,4 +85,79 @@ async fn a_snapshot_that_holds_up_the_maintenance_is_an_alert() {
     let alerts = alerts(store, Leaderless { has_quarters: true, ..Leaderless::default() }, 5).await;
     let is_slow = |error: &io::Error| error.kind() == io::ErrorKind::TimedOut;
     assert!(matches!(&alerts[..], [Alert::Maintenance(it)] if is_slow(it)), "{alerts:?}");
+}
+
+/// A leader that applies each command at once, and never purges its log. The test ends the timer's pauses.
+#[derive(Clone)]
+struct Stepped {
+    replica: AsyncReplica,
+    index: Arc<AtomicU64>,
+    pauses: UnboundedSender<(Duration, oneshot::Sender<()>)>,
+}
+
+impl Consensus for Stepped {
+    async fn write(&self, command: ClusterCommand) -> io::Result<Written> {
+        let index = self.index.fetch_add(1, Ordering::SeqCst) + 1;
+        Ok(Written::Applied(self.replica.apply(vec![(index, command)]).await?.remove(0)))
+    }
+
+    async fn applied(&self, _: u64) -> io::Result<()> {
+        Ok(())
+    }
+
+    async fn leads(&self) -> io::Result<bool> {
+        Ok(true)
+    }
+
+    async fn compact(&self, _: u64) -> io::Result<()> {
+        Ok(())
+    }
+
+    async fn sleep(&self, time: Duration) {
+        match time.as_secs() {
+            0 => tokio::task::yield_now().await,
+            60.. => std::future::pending().await,
+            _ => {
+                let (end, ended) = oneshot::channel();
+                self.pauses.unbounded_send((time, end)).unwrap();
+                let _ = ended.await;
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn each_key_change_is_followed_at_once_and_only_leftovers_slow_the_timer_down() {
+    let store = nodeseal_testkit::open(Arc::new(SimFs::new()));
+    let (keyring, log) = (store.keyring().clone(), Log::<u64>::new(store).unwrap());
+    let (replica, (sender, mut pauses)) = (AsyncReplica::open(&log, "/audit").await, unbounded());
+    let engine = Stepped { replica: replica.unwrap(), index: Arc::default(), pauses: sender };
+    let mut manager = Manager::new(engine.clone(), engine.replica.clone());
+    let dir = NodeDir::new("/unused", keyring.identity().clone(), drop);
+    let task = tokio::spawn(manager.maintenance(dir, async {}));
+    let mut pause = Some(pauses.next().await.unwrap());
+    let mut pass = async || {
+        let (time, end) = pause.take().unwrap();
+        end.send(()).unwrap();
+        pause = pauses.next().await;
+        time.as_secs()
+    };
+    for change in 0..12 {
+        if change < 8 {
+            let record = keyring.lock_record().with_key(&UnlockKey::generate().unwrap()).unwrap();
+            let command = ClusterCommand::new("alice", Request::set_lock(record)).unwrap();
+            engine.write(command).await.unwrap();
+        } else {
+            let _ = keyring.rotate_dek(Reason::Requested).unwrap();
+        }
+        assert_eq!(keyring.status().deks.len(), 2);
+        assert_eq!((pass().await, keyring.status().deks.len()), (1, 1), "change {change}");
+    }
+    let (before, mut seconds) = (engine.index.load(Ordering::SeqCst), 0);
+    while seconds < 120 {
+        seconds += pass().await;
+    }
+    // The old entries are still there.
+    assert!((4..12).contains(&(engine.index.load(Ordering::SeqCst) - before)));
+    task.abort();
 }
