@@ -47,6 +47,8 @@ pub(super) struct Facts<'a> {
     pub(super) is_held_back: bool,
     /// The node has not followed the cluster's record, re-sealed its log or reported its keys.
     pub(super) is_unsettled: bool,
+    /// The node has an exposed attachment, which keeps every manager from enrolling a recovery key.
+    pub(super) has_exposed_attachment: bool,
 }
 
 /// The reason why there is no step.
@@ -132,7 +134,7 @@ fn toward(cluster: &Cluster, facts: &Facts<'_>, goal: &Goal, is_committed: bool)
             match card {
                 // The node's last report may not show what is exposed by now.
                 Some(_) if facts.is_unsettled => Ok(KeyStep::Upkeep),
-                Some(card) => enroll(cluster, record, card),
+                Some(card) => enroll(cluster, facts, record, card),
                 None if record.has_recovery() => Ok(set(record.without_recovery()?)),
                 None => Ok(KeyStep::Done),
             }
@@ -187,7 +189,7 @@ fn leak(record: &LockRecord, new: &NewKey) -> Step {
     Ok(KeyStep::Propose(Request::replace_unlock_key(record.with_key(&new.key)?.with_leak())))
 }
 
-fn enroll(cluster: &Cluster, record: &LockRecord, card: &RecoveryCard) -> Step {
+fn enroll(cluster: &Cluster, facts: &Facts<'_>, record: &LockRecord, card: &RecoveryCard) -> Step {
     let (next, is_exposed) = (record.with_recovery(card)?, cluster.recovery_is_exposed());
     let is_enrolled = next.same_recovery(record);
     if is_enrolled && is_exposed || cluster.keys.check_recovery(&next).is_err() {
@@ -195,12 +197,13 @@ fn enroll(cluster: &Cluster, record: &LockRecord, card: &RecoveryCard) -> Step {
     }
     Ok(if is_enrolled {
         KeyStep::Done
+    } else if is_exposed && (cluster.all_locked() || facts.has_exposed_attachment) {
+        // The old key goes first, because it could read the new one's card. While the call has to wait, the key stays, so
+        // that its duty brings the caller back. But the wait for an attachment ends only with a later duty.
+        set(record.without_recovery()?)
     } else if !cluster.all_locked() {
         // Their logs would store the card under an exposed DEK.
         KeyStep::Wait(cluster.not_locked().cloned().collect())
-    } else if is_exposed {
-        // The old key goes first, because it could read the new one's card.
-        set(record.without_recovery()?)
     } else {
         set(next)
     })

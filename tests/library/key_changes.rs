@@ -5,11 +5,11 @@ use std::fs;
 use std::path::PathBuf;
 
 use nodeseal::cluster::{
-    Command, KeyIntent, KeyRefusal, KeyStep, Labels, Replica, Request, TaskState,
+    Command, Duty, KeyIntent, KeyRefusal, KeyStep, Labels, Replica, Request, TaskState,
 };
 use nodeseal::id::{NodeId, ServiceId, TaskId};
-use nodeseal::key::{Credential, DekId};
-use nodeseal::keyring::SlotKind;
+use nodeseal::key::{Costs, Credential, DekId, Passphrase};
+use nodeseal::keyring::{Exposed, SlotKind};
 use nodeseal::seal::LogId;
 use nodeseal::store::{Change, Options};
 use nodeseal::time::Time;
@@ -185,6 +185,95 @@ fn an_exposed_recovery_key_never_reads_the_card_of_its_successor() {
     }
     assert_eq!(node.opens([&first, &second, &old, &new]), [false, true, false, true]);
     assert_eq!(node.refused(&again), KeyRefusal::RecoveryKeyUsed);
+}
+
+/// A node after a leak, whose recovery key `old` is exposed.
+struct Leaked {
+    node: Node,
+    key: UnlockKey,
+    old: RecoveryKey,
+    new: RecoveryKey,
+}
+
+impl Leaked {
+    fn after(prepare: impl FnOnce(&Node)) -> Self {
+        let ([first, key], [old, new]) =
+            (keys(), [(); 2].map(|()| RecoveryKey::generate().unwrap()));
+        let node = Node::new(Some(&first));
+        node.change(&KeyIntent::enroll_recovery(&old.card(), &first));
+        prepare(&node);
+        node.change(&KeyIntent::leak(&key));
+        Self { node, key, old, new }
+    }
+
+    fn duties(&self) -> Vec<Duty> {
+        self.node.replica.duties(self.node.replica.store())
+    }
+
+    /// Returns `true` unless it has to wait, and whether the old and the new recovery key then open the node.
+    fn enroll(&self) -> (bool, [bool; 2]) {
+        let intent = KeyIntent::enroll_recovery(&self.new.card(), &self.key);
+        let done = self.node.replica.change_keys("alice", &intent).unwrap();
+        assert!(matches!(done, Ok(_) | Err(KeyRefusal::Lagging(_))), "{done:?}");
+        (done.is_ok(), self.node.opens([&self.old, &self.new]))
+    }
+}
+
+fn attach(node: &Node, bytes: &[u8]) {
+    node.replica.keyring().attach("tls", bytes).unwrap();
+}
+
+fn replace_tls() -> Duty {
+    Duty::Replace(Exposed::Attachment("tls".to_owned()))
+}
+
+#[test]
+fn an_exposed_recovery_key_goes_before_the_attachment_that_it_would_expose_again() {
+    let it = Leaked::after(|node| attach(node, b"first"));
+    assert_eq!(it.duties(), [Duty::ReplaceRecoveryKey, replace_tls()]);
+    assert_eq!((it.enroll(), it.duties()), ((false, [false, false]), vec![replace_tls()]));
+    attach(&it.node, b"second");
+    assert_eq!((it.enroll(), it.duties()), ((true, [false, true]), vec![Duty::ChangeUnlockKey]));
+}
+
+#[test]
+fn a_recovery_key_stays_while_only_a_manager_that_is_down_holds_up_its_successor() {
+    for has_slot in [false, true] {
+        let it = Leaked::after(|node| {
+            node.add_manager("m2");
+            if has_slot {
+                let passphrase = Passphrase::new(b"correct horse"[..].into()).unwrap();
+                node.replica.keyring().add_passphrase(&passphrase, Costs::FLOOR).unwrap();
+            }
+        });
+        let down = NodeId::new("m2").unwrap();
+        let slot = has_slot.then_some(Duty::Replace(Exposed::Passphrases(1)));
+        let awaited = Duty::AwaitManagers(vec![down.clone()]);
+        let duties = [Some(Duty::ReplaceRecoveryKey), slot, Some(awaited)];
+        assert_eq!(it.enroll(), (false, [true, false]));
+        assert_eq!(it.duties(), Vec::from_iter(duties.into_iter().flatten()));
+        it.node.propose(Request::remove_node(down));
+        assert_eq!(it.enroll(), (true, [false, true]));
+    }
+}
+
+/// A program may take the first duty of this manager, and enroll on the other, which would wait for ever.
+#[test]
+fn an_attachment_stays_first_while_another_manager_would_wait_for_it() {
+    let it = Leaked::after(|node| attach(node, b"first"));
+    it.node.add_manager("m2");
+    assert_eq!(it.duties(), [replace_tls(), Duty::ReplaceRecoveryKey]);
+}
+
+#[test]
+fn after_a_later_change_only_the_same_intent_repeats_a_leak() {
+    let [first, second] = keys();
+    let (node, leak) = (Node::new(Some(&first)), KeyIntent::leak(&second));
+    node.change(&KeyIntent::enroll_recovery(&RecoveryKey::generate().unwrap().card(), &first));
+    node.change(&leak);
+    node.change(&KeyIntent::drop_recovery(&second));
+    node.change(&leak);
+    assert_eq!(node.refused(&KeyIntent::leak(&second)), KeyRefusal::KeyInUse);
 }
 
 #[test]

@@ -97,6 +97,9 @@ impl KeyIntent {
     ///
     /// This node's passphrases and providers stay, and open the new keys. If the attacker could have added one, use
     /// [`KeyIntent::slot_leak`].
+    ///
+    /// After any later change, such as [`KeyIntent::drop_recovery`], only this value or a clone can be repeated. A new intent
+    /// with the same key gets [`KeyRefusal::KeyInUse`], and changes nothing.
     pub fn leak(new: &UnlockKey) -> Self {
         Self::of(Goal::Leak { new: NewKey::of(new), slots: None })
     }
@@ -115,8 +118,12 @@ impl KeyIntent {
 
     /// Enrolls a recovery key in place of any other. `held` is the current or the pending unlock key.
     ///
-    /// This waits until no manager uses an exposed key. An exposed recovery key is removed first, and the new one is
-    /// enrolled once every manager has followed. The cluster has none in between.
+    /// The key is enrolled only while no manager uses an exposed DEK or attachment, so repeat this after
+    /// [`KeyRefusal::Lagging`]. An exposed recovery key is removed first, and every manager must then follow that too. **The
+    /// cluster has no recovery key in between, and no duty says so.**
+    ///
+    /// If this manager has an exposed attachment, the old key is removed at once, because its removal would expose a
+    /// replacement again. Otherwise it stays while other managers lag.
     pub fn enroll_recovery(card: &RecoveryCard, held: &dyn Credential) -> Self {
         Self::of(Goal::Recovery { card: Some(card.clone()), held: Held::of(held) })
     }

@@ -42,7 +42,8 @@ pub enum KeyRefusal {
     StillMember(NodeId),
     /// A manager of a locked cluster is evicted only with a new unlock key.
     NewKeyNeeded,
-    /// These managers may still use exposed keys. Repeat the change once they do not.
+    /// These managers may still use exposed keys. Repeat the change once they do not. An exposed recovery key may have been
+    /// removed by now, and the cluster then has none.
     Lagging(Vec<NodeId>),
     /// The cluster refused a step.
     Cluster(Refusal),
@@ -95,7 +96,8 @@ impl fmt::Display for KeyRefusal {
                 if more != 0 {
                     write!(f, " and {more} more")?;
                 }
-                " may still have exposed keys: the recovery key would be exposed, too"
+                " may still have exposed keys, so the new recovery key is not enrolled: if an exposed \
+                 one has been removed, the cluster has no recovery key until you repeat this"
             }
             Self::Cluster(refusal) => return refusal.fmt(f),
         };

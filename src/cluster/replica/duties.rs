@@ -28,9 +28,16 @@ pub enum Duty {
     /// Run the maintenance of this manager.
     Maintain,
     /// Replace an attachment or a slot of this manager's own.
+    ///
+    /// An old attachment, such as a TLS key, still works wherever it is trusted. Revoke it there and close its connections
+    /// before the last change of the unlock key, or its thief can command the cluster and read the new keys. Nothing checks that.
     Replace(Exposed),
-    /// Replace the cluster's recovery key, which is exposed and opens every manager. A new one waits for managers that
-    /// lag, so remove the old one meanwhile.
+    /// Replace the cluster's recovery key, which is exposed and opens every manager. Remove it now, because that exposes
+    /// the slots and attachments again. **The cluster then has no recovery key, and no duty asks for one**: enroll a new one when
+    /// no duty is left.
+    ///
+    /// An attachment is listed before it if another manager has none to replace. Remove the recovery key first then too, or
+    /// the attachment has to be replaced twice.
     ReplaceRecoveryKey,
     /// Change the unlock key. Those who could read a manager's log or key file can forge key files for this one.
     ///
@@ -63,12 +70,24 @@ impl fmt::Display for Duty {
                 ("a leaked unlock key is in use: declare a leak with a new key", &[])
             }
             Self::ConfirmUnlockKey => ("confirm the pending unlock key", &[]),
-            Self::ReplaceRecoveryKey => ("replace the recovery key, which is exposed", &[]),
+            Self::ReplaceRecoveryKey => (
+                "remove the recovery key, which is exposed: the cluster then has no recovery key, so \
+                 enroll a new one when no other action is pending",
+                &[],
+            ),
             Self::Maintain => ("run this manager's maintenance", &[]),
             Self::AwaitManagers(nodes) => {
                 ("start these managers and see to their duties, or remove them:", nodes)
             }
             Self::ChangeUnlockKey => ("change the unlock key once more", &[]),
+            Self::Replace(Exposed::Attachment(name)) => {
+                return write!(
+                    f,
+                    "the attachment {name} was exposed: replace it (Keyring::attach), and before the \
+                     last rotation of the unlock key, revoke the old one wherever it is trusted and \
+                     close its connections"
+                );
+            }
             Self::Replace(exposed) => return write!(f, "{exposed}"),
             Self::ReplaceNodeKeys(nodes) => ("replace the node keys whose cards leaked:", nodes),
         };
@@ -155,23 +174,44 @@ impl Cluster {
             (is_pending, Duty::ConfirmUnlockKey),
             (!is_followed || !conflicts && self.needs_maintenance(me, &keys), Duty::Maintain),
         ];
-        let cards = self.leaked_cards();
-        let last = [
+        let own = exposed.into_iter().filter(|exposed| match exposed {
+            Exposed::Dek(_) | Exposed::UnlockKey => false,
+            Exposed::Attachment(_) => is_callers_attachment(exposed),
+            Exposed::RecoveryKey => is_followed && !self.keys.recovery_exposed,
+            Exposed::Passphrases(_) | Exposed::Provider(_) | Exposed::EarlierDeks => true,
+        });
+        // The removal of an exposed recovery key exposes slots and attachments again, so they follow it.
+        let (before, after): (Vec<_>, _) = own.partition(|exposed| match exposed {
+            _ if is_stuck => true,
+            // The caller may enroll the recovery key on that manager, which waits for this attachment and removes nothing.
+            Exposed::Attachment(_) => self.another_is_locked(me),
+            other => *other == Exposed::EarlierDeks,
+        });
+        let replace = |own: Vec<_>| own.into_iter().map(|own| (true, Duty::Replace(own)));
+        let recovery = [
             (is_stuck, Duty::ChangeUnlockKey),
-            // From here on the duties wait until this manager, like every other, is clean.
             (self.keys.recovery_exposed, Duty::ReplaceRecoveryKey),
+        ];
+        let cards = self.leaked_cards();
+        // These wait until this manager, like every other, is clean.
+        let last = [
             (!is_stuck && task == Some(UnlockKeyTask::Change), Duty::ChangeUnlockKey),
             (!lagging.is_empty(), Duty::AwaitManagers(lagging)),
             (!cards.is_empty(), Duty::ReplaceNodeKeys(cards)),
         ];
-        let own = exposed.into_iter().filter(|exposed| match exposed {
-            Exposed::Dek(_) | Exposed::UnlockKey => false,
-            Exposed::Attachment(name) => name != audit::KEY,
-            Exposed::RecoveryKey => is_followed && !self.keys.recovery_exposed,
-            Exposed::Passphrases(_) | Exposed::Provider(_) | Exposed::EarlierDeks => true,
-        });
-        let all = first.into_iter().chain(own.map(|own| (true, Duty::Replace(own)))).chain(last);
+        let all = first
+            .into_iter()
+            .chain(replace(before))
+            .chain(recovery)
+            .chain(replace(after))
+            .chain(last);
         all.filter_map(|(is_due, duty)| is_due.then_some(duty)).collect()
+    }
+
+    /// Returns `true` if another manager has followed the lock record, and has no exposed DEK or attachment.
+    fn another_is_locked(&self, me: &NodeId) -> bool {
+        let mut others = self.nodes.values().filter(|node| node.keys.is_some() && node.id != *me);
+        others.any(|node| self.not_locked().all(|id| *id != node.id))
     }
 
     /// Returns the other managers that lag for another reason than the cluster's recovery key.
@@ -195,4 +235,9 @@ impl Cluster {
             || self.payload_key_is_due()
             || self.keys.payload.len() != 1
     }
+}
+
+/// Returns `true` for an attachment that the maintenance does not replace.
+pub(super) fn is_callers_attachment(exposed: &Exposed) -> bool {
+    matches!(exposed, Exposed::Attachment(name) if name != audit::KEY)
 }

@@ -1,5 +1,6 @@
 //! Changes of the cluster's keys, as one node carries them out.
 
+use super::duties::is_callers_attachment;
 use super::{Replica, audit};
 use crate::audit::{Action, Sink};
 use crate::cluster::procedure::{self, Facts};
@@ -73,6 +74,12 @@ impl<L> Replica<L> {
             held: &held,
             is_held_back: self.is_held_back(&view),
             is_unsettled: self.is_unsettled(&view, true),
+            has_exposed_attachment: self
+                .keyring
+                .status()
+                .exposed()
+                .iter()
+                .any(is_callers_attachment),
         };
         let step = procedure::next_step(&view, &facts, intent)?;
         match (&step, intent.leaked_slots()) {
