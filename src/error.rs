@@ -22,6 +22,9 @@ use crate::length::wide;
 /// The text of the system error for a path that names a link, a pipe or a device. It has advice of its own.
 pub(crate) const NOT_PLAIN: &str = "not a plain file, but a link, a pipe or a device";
 
+/// The subject of the errors for a committed key command that does not decode. It has a text of its own.
+pub(crate) const UNDECODED: &str = "a key command";
+
 /// The result type of this crate's fallible calls.
 pub type Result<T, E = Error> = core::result::Result<T, E>;
 

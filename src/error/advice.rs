@@ -2,7 +2,7 @@
 
 use std::io;
 
-use super::{Error, Misuse, NO_BACKUP, NO_DATA, NOT_PLAIN, RecoveryFault};
+use super::{Error, Misuse, NO_BACKUP, NO_DATA, NOT_PLAIN, RecoveryFault, UNDECODED};
 
 impl Error {
     /// Returns the operator's next step, in lower case and without a full stop.
@@ -37,6 +37,9 @@ impl Error {
             Self::Saved(_) => "check which file you passed",
             Self::Recovery(fault) => return fault.advice(),
             // These messages name their own remedy.
+            Self::Corrupted { what: UNDECODED, .. } | Self::Unsupported { what: UNDECODED, .. } => {
+                return None;
+            }
             Self::Corrupted { what, .. }
                 if what.contains("do not restart") || what.ends_with("a binary column") =>
             {

@@ -2,7 +2,14 @@
 
 use core::fmt;
 
-use super::{Error, ErrorLocation, KeyTextFault, Misuse, NO_BACKUP, NO_DATA, RecoveryFault};
+use super::{
+    Error, ErrorLocation, KeyTextFault, Misuse, NO_BACKUP, NO_DATA, RecoveryFault, UNDECODED,
+};
+
+const UNDECODED_CAUSES: &str = ", and the disk is not at fault: if a later release of nodeseal wrote it, run \
+     that release on this node; otherwise a program has proposed it unchecked, as through `client_write`, so \
+     close that route, and on every node let `Application::cluster_command` return `None` for exactly its \
+     bytes, or else restore a backup";
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -23,6 +30,12 @@ impl fmt::Display for Error {
             Self::Unauthentic => f.write_str("the data does not authenticate"),
             Self::Corrupted { what: what @ (NO_BACKUP | NO_DATA), location } => {
                 write!(f, "{what}{location}")
+            }
+            Self::Corrupted { what: UNDECODED, location } => {
+                write!(f, "a key command{location} does not decode{UNDECODED_CAUSES}")
+            }
+            Self::Unsupported { what: UNDECODED, found } => {
+                write!(f, "a key command has the unknown version {found}{UNDECODED_CAUSES}")
             }
             Self::Corrupted { what, location } => write!(f, "corrupted: {what}{location}"),
             Self::RolledBack { what: "key file", found, expected } => write!(

@@ -102,7 +102,9 @@ impl fmt::Display for Alert {
             Self::Anchor(error) => write!(f, "the anchor was not raised: {error}"),
             Self::Rotation(error) => write!(f, "an old DEK is still in use: {error}"),
             Self::Maintenance(error) => write!(f, "the maintenance is not finished: {error}"),
-            Self::Stopped(error) => write!(f, "raft has stopped, so restart the node: {error}"),
+            Self::Stopped(error) => {
+                write!(f, "raft has stopped, so remove the cause and restart the node: {error}")
+            }
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use super::{Cluster, Command, Order, Outcome, Replica, audit};
 use crate::audit_file::AuditAnchor;
 use crate::cluster::notes::last_index;
-use crate::error::{Misuse, Result};
+use crate::error::{Error, ErrorLocation, Misuse, Result, UNDECODED};
 use crate::keyring::Keyring;
 use crate::store::Store;
 
@@ -52,7 +52,7 @@ impl Replica<Engine> {
     /// # Errors
     ///
     /// Fails like [`FileSink::open`](crate::audit_file::FileSink::open), or with
-    /// [`Error::RolledBack`](crate::Error::RolledBack) if the audit file has events beyond `last`. In that case, either
+    /// [`Error::RolledBack`] if the audit file has events beyond `last`. In that case, either
     /// an older copy of the log was restored, or its tail was lost and the node needs a new audit file
     /// ([`Replica::with_new_audit`]).
     pub fn with_engine(
@@ -135,14 +135,14 @@ impl Replica<Engine> {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Corrupted`](crate::Error::Corrupted) or [`Error::Unsupported`](crate::Error::Unsupported) if
+    /// Fails with [`Error::Corrupted`] or [`Error::Unsupported`], which name the index and the remedies, if
     /// this version cannot decode the command, with [`Misuse::State`] if the audit file shows an earlier command that
     /// the state lacks, or with an audit file error. The engine must then stop, or the replicas would diverge. A
     /// refused command is not an error (see [`Outcome::result`]).
     pub fn apply(&self, index: u64, command: &[u8]) -> Result<Outcome> {
         let mut order = self.changing()?;
         self.check_none_missed(&order, index)?;
-        self.take(&mut order, index, Command::decode(command)?)
+        self.take(&mut order, index, Command::decode(command).map_err(|it| undecoded(it, index))?)
     }
 
     /// Fails if the engine continues at `next`, after a command that only an earlier process has applied.
@@ -175,5 +175,19 @@ impl Replica<Engine> {
         drop(order);
         let _ = self.follow_lock();
         Ok(())
+    }
+}
+
+/// The log has authenticated the entry, so the usual texts would blame the disk wrongly.
+fn undecoded(error: Error, index: u64) -> Error {
+    match error {
+        Error::Corrupted { .. } => {
+            let location = ErrorLocation { index: Some(index), ..ErrorLocation::default() };
+            Error::Corrupted { what: UNDECODED, location }
+        }
+        Error::Unsupported { found, .. } => {
+            Error::Unsupported { what: UNDECODED, found: format!("{found} (entry {index})") }
+        }
+        other => other,
     }
 }

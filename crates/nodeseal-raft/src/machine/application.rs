@@ -84,6 +84,31 @@ pub trait Application: Send + 'static {
     const ENCODING: Option<Encoding> = None;
 
     /// Returns the content of the cluster's variant, and `None` for every other.
+    ///
+    /// # A key command that does not decode
+    ///
+    /// Once such a command is committed, it stops every node at every start. If a later release of nodeseal wrote it, run
+    /// that release. Otherwise a program has passed it to the engine unchecked, and you can get past it:
+    ///
+    /// 1. Close the route by which it came. Then read its bytes on a stopped node, as below.
+    /// 2. Build your program so that this method returns `None` for **exactly those bytes**, and [`Application::apply`]
+    ///    answers that command without changing anything. Start every node with that build. A node that ignored every
+    ///    command which it cannot decode would diverge from one that runs a later release.
+    /// 3. Rotate the unlock key. When no manager has a duty left, the entry is purged, and you can remove the exception.
+    ///
+    /// ```
+    /// use nodeseal_raft::format::Payload;
+    /// use nodeseal_raft::machine::{Application, ClusterCommand};
+    /// use nodeseal_raft::{Data, Log};
+    ///
+    /// /// `store` comes from `NodeDir::open`, and `index` from the error. `Node` is the engine's type for a member's address.
+    /// async fn find<A: Application, Node: Data>(store: nodeseal::Store, index: u64) -> std::io::Result<Option<Vec<u8>>> {
+    ///     let entry = Log::<u64>::new(store)?.read::<Node, A::Command>(index..=index).await?.pop();
+    ///     let Some(Payload::Normal(command)) = entry.map(|entry| entry.payload) else { return Ok(None) };
+    ///     // A later release's command may hold keys, so do not publish the bytes.
+    ///     Ok(A::cluster_command(&command).map(ClusterCommand::encoded).map(Vec::from))
+    /// }
+    /// ```
     fn cluster_command(command: &Self::Command) -> Option<&ClusterCommand>;
 
     /// Returns the `last` that was stored with the state, or `None` if the state is empty, as one in memory is at a
