@@ -153,6 +153,13 @@ impl Keyring {
         Self { shared: Arc::new(shared) }
     }
 
+    /// Declares that a replica's maintenance will re-seal the log, so that a timer leaves it time to begin. It is public
+    /// for `nodeseal-raft`.
+    #[doc(hidden)]
+    pub fn expect_replica(&self) {
+        self.shared.usage.has_replica.store(true, std::sync::atomic::Ordering::Relaxed);
+    }
+
     pub(crate) const fn shared(&self) -> &Arc<Shared> {
         &self.shared
     }

@@ -130,6 +130,7 @@ struct Order {
 
 impl<L> Replica<L> {
     fn new(log: L, keyring: Keyring, audit: FileSink, cluster: Cluster) -> Self {
+        keyring.expect_replica();
         let (order, restarted) = (Mutex::default(), AtomicBool::new(false));
         Self {
             log,

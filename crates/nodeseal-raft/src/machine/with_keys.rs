@@ -80,6 +80,8 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
                 "the restore was interrupted: remove this node's files, and repeat it",
             ));
         }
+        // Now, because the application may take long before the replica opens.
+        log.threads.store().keyring().expect_replica();
         // `apply` knows only of this log's own appends.
         log.threads.sync_written().await?;
         let snapshot = log.snapshots().current().await?;
