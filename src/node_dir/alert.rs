@@ -2,6 +2,7 @@
 
 use core::fmt;
 use std::io;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use crate::error::Error;
@@ -72,6 +73,16 @@ pub enum Alert {
     Maintenance(io::Error),
     /// The raft engine has stopped by itself. The node does not take part in the cluster until it is restarted.
     Stopped(io::Error),
+    /// The lock was turned off, so the [policy](super::NodeDir::lock_policy) will refuse the key file at the next start. It
+    /// is reported only for a keyring from [`NodeDir::unlock`](super::NodeDir::unlock): other calls have their own policy.
+    Unlocked,
+    /// A copy of the key file or of the snapshot was damaged, and the other copy is intact. Nothing was lost, but the disk
+    /// may be failing. It is reported once.
+    #[non_exhaustive]
+    Healed {
+        /// The damaged file.
+        file: PathBuf,
+    },
 }
 
 impl fmt::Display for Alert {
@@ -105,6 +116,16 @@ impl fmt::Display for Alert {
             Self::Stopped(error) => {
                 write!(f, "raft has stopped, so remove the cause and restart the node: {error}")
             }
+            Self::Unlocked => f.write_str(
+                "the lock is off, so the next start will refuse the key file: lock the cluster again, or \
+                 set LockPolicy::Any before the node restarts",
+            ),
+            Self::Healed { file } => write!(
+                f,
+                "{} was damaged or missing, but its other copy is intact, so nothing was lost: check \
+                 the disk",
+                file.display()
+            ),
         }
     }
 }
@@ -118,7 +139,9 @@ impl std::error::Error for Alert {
             | Self::Renewal { error, .. } => error.source(),
             Self::Anchor(error) | Self::Rotation(error) => error.source(),
             Self::Maintenance(error) | Self::Stopped(error) => error.source(),
-            Self::Exposed { .. } | Self::Stale { .. } => None,
+            Self::Exposed { .. } | Self::Stale { .. } | Self::Unlocked | Self::Healed { .. } => {
+                None
+            }
         }
     }
 }

@@ -67,6 +67,8 @@ impl NodeDir {
     /// [depends on the boot](crate::keyring::Provider::depends_on_boot) is never renewed, and not tested again once it has
     /// opened its slot. Each finding is an [`Alert`]. Returns `true` if there was none.
     ///
+    /// It also reports an [`Alert::Unlocked`]. That concerns no provider, and does not change the result.
+    ///
     /// # Examples
     ///
     /// ```
@@ -75,6 +77,9 @@ impl NodeDir {
     /// }
     /// ```
     pub fn check(&self, keyring: &Keyring) -> bool {
+        if self.would_refuse(keyring) {
+            self.alert(Alert::Unlocked);
+        }
         self.check_each(|_| true, true, &|| Some(keyring.clone()))
     }
 

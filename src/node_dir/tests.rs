@@ -1,6 +1,7 @@
 //! A node on a simulated disk, with a provider and an anchor that tests can break.
 
 mod age;
+mod files;
 mod making;
 mod providers;
 mod starts;
