@@ -2,6 +2,7 @@
 //!
 //! An adapter implements [`Consensus`], and offers a [`Manager`] on it under its engine's types.
 
+mod behind;
 mod consensus;
 mod error;
 mod keys;

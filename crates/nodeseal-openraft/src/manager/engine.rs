@@ -77,6 +77,10 @@ impl<C: ClusterTypes, F: Forward<C>> Consensus for Openraft<C, F> {
         Some((metrics.id.to_string(), all.collect()))
     }
 
+    fn leader(&self) -> Option<String> {
+        self.raft.metrics().borrow().current_leader.as_ref().map(ToString::to_string)
+    }
+
     async fn sleep(&self, time: Duration) {
         C::AsyncRuntime::sleep(time).await;
     }

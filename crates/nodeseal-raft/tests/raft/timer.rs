@@ -13,22 +13,35 @@ use nodeseal::fs::SimFs;
 use nodeseal::seal::{Era, LogId};
 use nodeseal::{Alert, Identity, NodeDir, Reason, Store, UnlockKey};
 use nodeseal_raft::Log;
-use nodeseal_raft::machine::{AsyncReplica, ClusterCommand};
+use nodeseal_raft::machine::{AsyncReplica, ClusterCommand, ClusterOutcome};
 use nodeseal_raft::manager::{Consensus, Manager, Written};
 
-/// An engine that never has a leader. A minute takes 6 ms, and it counts the waits of that length.
+/// An engine that never gets an entry from a leader. A minute takes 6 ms, and it counts the waits of that length.
 #[derive(Clone, Default)]
 struct Leaderless {
     minutes: Arc<AtomicU32>,
     panics: bool,
     /// Without it, a quarter of an hour never ends, however slow the machine is.
     has_quarters: bool,
+    /// The leader that it has heard of, although its commands do not come back.
+    leader: Option<&'static str>,
+    /// The leader commits those commands.
+    is_answered: bool,
 }
 
 impl Consensus for Leaderless {
     async fn write(&self, _: ClusterCommand) -> io::Result<Written> {
         assert!(!self.panics, "a planted panic");
-        Ok(Written::Not)
+        let outcome = ClusterOutcome { index: 1, outcome: None };
+        Ok(if self.is_answered { Written::Applied(outcome) } else { Written::Not })
+    }
+
+    fn leader(&self) -> Option<String> {
+        self.leader.map(String::from)
+    }
+
+    fn members(&self) -> Option<(String, Vec<String>)> {
+        Some(("this-node".into(), Vec::new()))
     }
 
     async fn applied(&self, _: u64) -> io::Result<()> {
@@ -74,6 +87,19 @@ async fn no_leader_or_a_panic_is_an_alert_but_no_flood() {
         let store = nodeseal_testkit::open(Arc::new(SimFs::new()));
         let alerts = alerts(store, Leaderless { panics, ..Leaderless::default() }, 12).await;
         assert!(matches!(alerts[..], [Alert::Maintenance(_)]), "{alerts:?}");
+    }
+}
+
+#[tokio::test]
+async fn each_reason_for_a_missing_answer_has_its_own_alert_which_names_a_known_leader() {
+    let mut texts = std::collections::BTreeSet::new();
+    let known = [(Some("far-node"), false), (Some("far-node"), true), (Some("this-node"), false)];
+    for (leader, is_answered) in known.into_iter().chain([(None, false)]) {
+        let engine = Leaderless { leader, is_answered, ..Leaderless::default() };
+        let alerts = alerts(nodeseal_testkit::open(Arc::new(SimFs::new())), engine, 12).await;
+        let text = alerts[0].to_string();
+        assert_eq!(text.contains("far-node"), leader == Some("far-node"), "{text}");
+        assert!(texts.insert(text));
     }
 }
 
