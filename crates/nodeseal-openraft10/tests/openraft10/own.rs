@@ -12,6 +12,7 @@ mod moving;
 mod released;
 mod restore;
 mod rows;
+mod wire;
 
 use std::sync::Arc;
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
@@ -13,7 +14,8 @@ use nodeseal_openraft10::{ClusterCommand, ClusterOutcome, ManagerError, Reply};
 use serde_json::{Value, from_value, json};
 use tokio::runtime::Runtime;
 
-use super::rows::{Command, Rows, add};
+use super::rows::{Command, IGNORED, Rows, add};
+use super::wire::{Wire, across};
 use super::{AUDIT, BACKUP, Setup, at};
 
 pub type Done<T = ()> = Result<T, ManagerError>;
@@ -55,8 +57,8 @@ pub trait Engine: Sync {
 pub(super) fn new(setup: Setup, is_alone: bool) -> Box<dyn Engine> {
     let beat = if is_alone { 5 } else { 150 };
     match setup.is_nine {
-        true => Box::new(nine::Network(Arc::default(), beat)),
-        false => Box::new(ten::Network(Arc::default(), beat)),
+        true => Box::new(nine::Network::new(beat)),
+        false => Box::new(ten::Network::new(beat)),
     }
 }
 
@@ -85,13 +87,17 @@ fn on_raft<T, E: ToString>(call: impl Future<Output = Result<T, E>>) -> Done<T> 
 /// The code that reads the same for both versions.
 macro_rules! engine {
     () => {
-        /// The managers that are up, and the milliseconds between heartbeats.
+        /// The managers that are up, the milliseconds between heartbeats, and the wire between the managers.
         #[derive(Clone)]
-        pub struct Network(pub Arc<Mutex<BTreeMap<u64, Manager>>>, pub u64);
+        pub struct Network(pub Arc<Mutex<BTreeMap<u64, Manager>>>, pub u64, Arc<Wire>);
 
         pub struct Link(Network, u64);
 
         impl Network {
+            pub fn new(beat: u64) -> Self {
+                Self(Arc::default(), beat, Arc::default())
+            }
+
             fn peer(&self, id: u64) -> io::Result<Manager> {
                 self.0.lock().unwrap().get(&id).cloned().ok_or(io::ErrorKind::NotConnected.into())
             }
@@ -112,7 +118,8 @@ macro_rules! engine {
                 _: raft::BasicNode,
                 command: ClusterCommand,
             ) -> io::Result<Option<ClusterOutcome>> {
-                let Ok(leader) = self.peer(leader) else { return Ok(None) };
+                let leader = self.peer(leader).ok().filter(|_| !self.2.refuses_forwards.load(SeqCst));
+                let Some(leader) = leader else { return Ok(None) };
                 adapter::write_as_leader(leader.raft(), command).await
             }
         }
@@ -247,6 +254,10 @@ macro_rules! engine {
     };
 }
 
+#[macro_use]
+mod links;
+#[macro_use]
+mod mishaps;
 #[macro_use]
 mod node_dir;
 #[macro_use]

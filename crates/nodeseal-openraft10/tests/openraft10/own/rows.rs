@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io::{self, BufWriter, Read, Write};
 use std::path::Path;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use nodeseal::fs::{Fault, SimFs};
@@ -12,6 +12,15 @@ use nodeseal_raft::Json;
 use serde::{Deserialize, Serialize};
 
 pub const FILE: &str = "/rows";
+/// The row of a key command that the application has taken as its own.
+pub const IGNORED: &str = "ignored";
+
+/// The bytes of such commands.
+static TAKEN: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
+
+fn is_taken(command: &ClusterCommand) -> bool {
+    TAKEN.lock().unwrap().iter().any(|bytes| bytes == command.encoded())
+}
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Command {
@@ -44,11 +53,20 @@ pub struct Rows {
     disk: Option<SimFs>,
     /// The number of calls of `apply`.
     pub batches: Arc<AtomicUsize>,
+    /// No snapshot is finished while it is set.
+    pub holds_saves: Arc<AtomicBool>,
 }
 
 impl Rows {
     pub fn new(disk: &SimFs, is_on_disk: bool) -> Self {
         Self { disk: is_on_disk.then(|| disk.clone()), ..Self::default() }
+    }
+
+    /// Stands for a new build of the program, which differs only for the key command with these bytes.
+    pub fn take_as_own(bytes: &[u8], takes: bool) {
+        let mut taken = TAKEN.lock().unwrap();
+        taken.retain(|other| other != bytes);
+        taken.extend(takes.then(|| bytes.to_vec()));
     }
 
     pub fn all(&self) -> Vec<String> {
@@ -64,10 +82,13 @@ impl Rows {
 impl Application for Rows {
     type Command = Command;
     type Reply = String;
-    type Snapshot = (Vec<String>, Option<SimFs>);
+    type Snapshot = (Vec<String>, Self);
 
     fn cluster_command(command: &Command) -> Option<&ClusterCommand> {
-        if let Command::Keys(command) = command { Some(command) } else { None }
+        match command {
+            Command::Keys(command) if !is_taken(command) => Some(command),
+            _ => None,
+        }
     }
 
     fn applied(&mut self) -> io::Result<Option<u64>> {
@@ -84,6 +105,7 @@ impl Application for Rows {
             Command::Add(row) if *row == "fails" => Err(io::Error::other("a planted failure")),
             Command::Add(row) => Ok(row.into_inner()),
             Command::Any(value) => Ok(value.to_string()),
+            Command::Keys(command) if is_taken(&command) => Ok(IGNORED.to_owned()),
             Command::Keys(_) => panic!("the application has got the cluster's keys"),
         });
         let added = added.collect::<io::Result<Vec<_>>>()?;
@@ -92,13 +114,16 @@ impl Application for Rows {
     }
 
     fn snapshot(&mut self) -> io::Result<Self::Snapshot> {
-        Ok((self.all(), self.disk.clone()))
+        Ok((self.all(), self.clone()))
     }
 
     /// Like many programs, this loses the kind of an error, and the error of its last write.
-    fn save((rows, disk): Self::Snapshot, to: &mut dyn Write) -> io::Result<()> {
+    fn save((rows, this): Self::Snapshot, to: &mut dyn Write) -> io::Result<()> {
+        while this.holds_saves.load(Ordering::SeqCst) {
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
         if rows.iter().any(|row| row == "fills the disk") {
-            disk.unwrap().inject(0, Fault::Full);
+            this.disk.unwrap().inject(0, Fault::Full);
         }
         serde_json::to_writer(BufWriter::new(to), &rows).map_err(io::Error::other)
     }

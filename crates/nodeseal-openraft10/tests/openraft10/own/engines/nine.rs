@@ -2,7 +2,9 @@
 
 use nodeseal_openraft as adapter;
 use openraft09 as raft;
-use raft::error::{InstallSnapshotError, RPCError, RaftError, RemoteError, Unreachable};
+use raft::error::{
+    InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, Unreachable,
+};
 use raft::network::{RPCOption, RaftNetwork};
 use raft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
@@ -32,17 +34,24 @@ impl RaftNetwork<Types> for Link {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
-        _: RPCOption,
+        option: RPCOption,
     ) -> Sent<AppendEntriesResponse<u64>> {
-        Ok(self.raft()?.append_entries(request).await.map_err(|e| Unreachable::new(&e))?)
+        let (raft, slow) = (self.raft()?, self.0.2.append(self.1, &request));
+        let sent = across(slow, (option.hard_ttl(), Duration::MAX), raft.append_entries(request));
+        Ok(sent.await.map_err(|e| NetworkError::new(&e))?.map_err(|e| Unreachable::new(&e))?)
     }
 
     async fn install_snapshot(
         &mut self,
         request: InstallSnapshotRequest<Types>,
-        _: RPCOption,
+        option: RPCOption,
     ) -> Sent<InstallSnapshotResponse<u64>, RaftError<u64, InstallSnapshotError>> {
-        Ok(self.raft()?.install_snapshot(request).await.map_err(|e| RemoteError::new(self.1, e))?)
+        let (raft, slow) = (self.raft()?, self.0.2.time(self.1, || request.data.len() as u64));
+        let sent = across(slow, (option.hard_ttl(), Duration::MAX), raft.install_snapshot(request));
+        Ok(sent
+            .await
+            .map_err(|e| NetworkError::new(&e))?
+            .map_err(|e| RemoteError::new(self.1, e))?)
     }
 
     async fn vote(&mut self, request: VoteRequest<u64>, _: RPCOption) -> Sent<VoteResponse<u64>> {

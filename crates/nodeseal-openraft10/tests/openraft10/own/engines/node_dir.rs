@@ -1,9 +1,10 @@
 //! Managers that start from a `NodeDir`.
 
+/// Its argument holds the tests for only one version of openraft.
 macro_rules! node_dir {
-    () => {
+    ($($own:tt)*) => {
         mod from_a_directory {
-            use std::sync::mpsc::{Receiver, channel};
+            use std::sync::mpsc::{Receiver, Sender, channel};
 
             use nodeseal::keyring::Way;
             use nodeseal::{Alert, Identity, NodeDir, Reason};
@@ -12,9 +13,16 @@ macro_rules! node_dir {
 
             struct Group {
                 network: Network,
+                disks: Vec<SimFs>,
                 dirs: Vec<NodeDir>,
                 key: UnlockKey,
+                sender: Sender<Alert>,
                 alerts: Receiver<Alert>,
+            }
+
+            fn describe(id: u64, disk: &SimFs, alerts: &Sender<Alert>) -> NodeDir {
+                let (me, alerts) = (Identity::new("prod", &format!("m{id}")), alerts.clone());
+                NodeDir::new(at(disk, "/"), me.unwrap(), move |alert| drop(alerts.send(alert)))
             }
 
             async fn until(holds: impl AsyncFn() -> bool) {
@@ -29,15 +37,13 @@ macro_rules! node_dir {
             impl Group {
                 fn made(nodes: u64) -> Self {
                     let (key, (sender, alerts)) = (UnlockKey::generate().unwrap(), channel());
-                    let dirs = Vec::from_iter((1..=nodes).map(|id| {
-                        let (me, sender) =
-                            (Identity::new("prod", &format!("m{id}")), sender.clone());
-                        let on_alert = move |alert| drop(sender.send(alert));
-                        let dir = NodeDir::new(at(&SimFs::new(), "/"), me.unwrap(), on_alert);
+                    let disks = Vec::from_iter((0..nodes).map(|_| SimFs::new()));
+                    let dirs = Vec::from_iter((1..).zip(&disks).map(|(id, disk)| {
+                        let dir = describe(id, disk, &sender);
                         dir.create(Protector::unlock_key(&key), &[]).unwrap();
                         dir
                     }));
-                    Self { network: Network(Arc::default(), 0), dirs, key, alerts }
+                    Self { network: Network::new(0), disks, dirs, key, sender, alerts }
                 }
 
                 async fn keyring(&self, id: u64) -> (&NodeDir, Keyring) {
@@ -47,15 +53,39 @@ macro_rules! node_dir {
                 }
 
                 async fn open(&self, id: u64, rows: Rows) -> Manager {
+                    self.try_open(id, rows).await.unwrap()
+                }
+
+                async fn try_open(&self, id: u64, rows: Rows) -> io::Result<Manager> {
                     let ((dir, keyring), network) = (self.keyring(id).await, self.network.clone());
                     let config = adapter::config().validate().unwrap().into();
-                    Manager::open_with(id, config, network, dir, keyring, rows).await.unwrap()
+                    Manager::open_with(id, config, network, dir, keyring, rows).await
+                }
+
+                /// Opens a node, and lets the others reach it.
+                async fn connect(&self, id: u64) -> (Manager, Rows) {
+                    let rows = Rows::default();
+                    let manager = self.open(id, rows.clone()).await;
+                    self.network.0.lock().unwrap().insert(id, manager.clone());
+                    (manager, rows)
+                }
+
+                async fn stop(&self, id: u64) {
+                    let manager = self.network.0.lock().unwrap().remove(&id);
+                    manager.unwrap().stop().await.unwrap();
+                }
+
+                /// Returns node 1, which leads as the only voter.
+                async fn found(&self) -> (Manager, Rows) {
+                    let (leader, rows) = self.connect(1).await;
+                    leader.initialize_all(1..=1).await;
+                    until(async || leader.view().payload_key().is_some()).await;
+                    (leader, rows)
                 }
 
                 async fn open_all(&self) -> Vec<Manager> {
                     for id in (1..).take(self.dirs.len()) {
-                        let manager = self.open(id, Rows::default()).await;
-                        self.network.0.lock().unwrap().insert(id, manager);
+                        self.connect(id).await;
                     }
                     let all = self.network.0.lock().unwrap().clone();
                     all[&1].initialize_all(all.keys().copied()).await;
@@ -87,6 +117,10 @@ macro_rules! node_dir {
                 })
                 .await;
             }
+
+            links!();
+            mishaps!();
+            $($own)*
 
             /// Nothing here calls `maintain`.
             #[tokio::test(flavor = "multi_thread")]

@@ -3,7 +3,17 @@
 macro_rules! restarts {
     () => {
         async fn start(network: &Network, disk: &SimFs, id: u64, rows: Rows) -> Manager {
-            let store = nodeseal_testkit::open_in(Arc::new(disk.clone()), "/".as_ref(), 1 << 20).1;
+            start_in("/", network, disk, id, rows).await
+        }
+
+        async fn start_in(
+            dir: &str,
+            network: &Network,
+            disk: &SimFs,
+            id: u64,
+            rows: Rows,
+        ) -> Manager {
+            let store = nodeseal_testkit::open_in(Arc::new(disk.clone()), dir.as_ref(), 1 << 20).1;
             let config = raft::Config {
                 election_timeout_min: 600,
                 election_timeout_max: 1200,
@@ -23,17 +33,33 @@ macro_rules! restarts {
         /// Opening the files blocks the runtime's only thread.
         #[tokio::test]
         async fn a_leader_starts_right_after_its_stop() {
-            restart_leader(async |manager| manager.stop().await.unwrap()).await;
+            restart_leader(async |manager, _| manager.stop().await.unwrap()).await;
         }
 
         #[tokio::test(flavor = "multi_thread")]
         async fn a_leader_starts_right_after_a_bare_shutdown() {
-            restart_leader(async |manager| manager.raft().shutdown().await.unwrap()).await;
+            restart_leader(async |manager, _| manager.raft().shutdown().await.unwrap()).await;
+        }
+
+        #[tokio::test]
+        async fn a_loop_that_retries_outlasts_a_bare_shutdown_on_one_thread() {
+            restart_leader(async |manager, key_file| {
+                manager.raft().shutdown().await.unwrap();
+                let me = manager.keyring().identity().clone();
+                drop(manager);
+                let begun = std::time::Instant::now();
+                while Keyring::open(key_file.clone(), &me, nodeseal::LockPolicy::Any).is_err() {
+                    // The limit is the released program's, and just short of a wait that blocks.
+                    assert!(begun.elapsed() < Duration::from_secs(2));
+                    tokio::time::sleep(Duration::from_millis(10)).await;
+                }
+            })
+            .await;
         }
 
         /// Its learner is frozen, so a task of openraft is amid a call when it stops.
-        async fn restart_leader(stop: impl AsyncFn(Manager)) {
-            let (network, disk) = (Network(Arc::default(), 0), SimFs::new());
+        async fn restart_leader(stop: impl AsyncFn(Manager, nodeseal::keyring::Location)) {
+            let (network, disk) = (Network::new(0), SimFs::new());
             let frozen =
                 tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             let learner = std::thread::scope(|scope| {
@@ -41,15 +67,18 @@ macro_rules! restarts {
                 scope.spawn(start).join().unwrap()
             });
             network.0.lock().unwrap().insert(2, learner);
-            let mut manager = start(&network, &disk, 1, Rows::default()).await;
+            // The wait for a lock cannot tell one path on two simulated disks apart.
+            let dir = format!("/{:?}", std::thread::current().id());
+            nodeseal::fs::Fs::create_dir(&disk, dir.as_ref()).unwrap();
+            let mut manager = start_in(&dir, &network, &disk, 1, Rows::default()).await;
             lead(&manager).await;
             manager.raft().add_learner(2, raft::BasicNode::default(), false).await.unwrap();
             for count in 1..=4 {
                 manager.sync().await.unwrap();
                 manager.raft().client_write(add("row")).await.unwrap();
-                stop(manager).await;
+                stop(manager, at(&disk, &format!("{dir}/keys"))).await;
                 let rows = Rows::default();
-                manager = start(&network, &disk, 1, rows.clone()).await;
+                manager = start_in(&dir, &network, &disk, 1, rows.clone()).await;
                 assert_eq!(rows.all().len(), count);
             }
             frozen.shutdown_background();
@@ -57,7 +86,7 @@ macro_rules! restarts {
 
         #[tokio::test]
         async fn only_a_managers_start_replays_the_log_and_in_large_batches() {
-            let (network, disk) = (Network(Arc::default(), 0), SimFs::new());
+            let (network, disk) = (Network::new(0), SimFs::new());
             let manager = start(&network, &disk, 1, Rows::default()).await;
             lead(&manager).await;
             let written = Vec::from_iter((0..1500).map(|n| n.to_string()));

@@ -16,8 +16,18 @@ raft::declare_raft_types!(
 type Manager = adapter::Manager<Types, Network, WithKeys<Types, Rows>>;
 
 engine!();
-node_dir!();
 restarts!();
+node_dir! {
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_follower_that_was_put_back_soon_alerts_and_the_leader_does_not_spin() {
+        let group = put_back().await;
+        // The other alerts that name the leader take three minutes.
+        let alert = maintenance_alert(&group, 100).to_string();
+        assert!(alert.contains(" 1 "), "{alert}");
+        let appends = group.network.2.appends.load(SeqCst);
+        assert!(appends < 5000, "{appends}");
+    }
+}
 
 fn down(error: impl std::error::Error + 'static) -> Unreachable<Types> {
     Unreachable::new(&error)
@@ -29,13 +39,16 @@ impl RaftNetworkV2<Types> for Link {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
-        _: RPCOption,
+        option: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
-        let peer = self.0.peer(self.1).map_err(down)?;
+        let (peer, slow) = (self.0.peer(self.1).map_err(down)?, self.0.2.append(self.1, &request));
+        let served = async {
+            adapter::check_leader(peer.raft(), &request).await.map_err(down)?;
+            peer.raft().append_entries(request).await.map_err(down)
+        };
         // This version of openraft leaves the timeout to the transport.
-        let sent =
-            tokio::time::timeout(Duration::from_millis(500), peer.raft().append_entries(request));
-        Ok(sent.await.map_err(down)?.map_err(down)?)
+        let sent = across(slow, (option.soft_ttl(), Duration::from_millis(500)), served);
+        Ok(sent.await.map_err(down)??)
     }
 
     async fn vote(
@@ -51,13 +64,15 @@ impl RaftNetworkV2<Types> for Link {
         vote: VoteOf<Types>,
         mut snapshot: SnapshotOf<Types, Transfer>,
         _: impl Future<Output = ReplicationClosed> + Send + 'static,
-        _: RPCOption,
+        option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let (peer, mut bytes) = (self.0.peer(self.1).map_err(down)?, Vec::new());
         let read =
             snapshot.snapshot.load(|from| io::copy(from, &mut bytes).map(move |len| (bytes, len)));
         let (bytes, len) = read.await.map_err(down)?;
-        snapshot.snapshot = peer.snapshots().begin().await.map_err(down)?;
+        let (slow, limits) = (self.0.2.time(self.1, || len), (option.soft_ttl(), Duration::MAX));
+        let begun = across(slow, limits, peer.snapshots().begin()).await;
+        snapshot.snapshot = begun.map_err(down)?.map_err(down)?;
         snapshot.snapshot.receive(0, &bytes).await.map_err(down)?;
         snapshot.snapshot.finish(len).await.map_err(down)?;
         Ok(peer.raft().install_full_snapshot(vote, snapshot).await.map_err(down)?)

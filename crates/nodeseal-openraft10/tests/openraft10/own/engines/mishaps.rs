@@ -1,0 +1,117 @@
+//! What the duties, alerts and errors say after a mishap.
+
+macro_rules! mishaps {
+    () => {
+        async fn change_unlock_key(manager: &Manager, key: &UnlockKey) {
+            for intent in [KeyIntent::rotate(key), KeyIntent::confirm(key)] {
+                manager.change_keys("alice", &intent).await.unwrap();
+            }
+        }
+
+        #[tokio::test(flavor = "multi_thread")]
+        async fn the_duties_last_until_the_old_entries_are_purged() {
+            let mut group = Group::made(1);
+            let (manager, rows) = group.found().await;
+            until(async || manager.duties().await.unwrap().is_empty()).await;
+            rows.holds_saves.store(true, SeqCst);
+            // The snapshot that a first secret calls for removes no key.
+            let secret = nodeseal::cluster::NewSecret::new("s".parse().unwrap(), "s");
+            let request = manager.view().payload_key().unwrap().create_secret(secret, b"x");
+            manager.propose("alice", request.unwrap()).await.unwrap();
+            assert_eq!(manager.duties().await.unwrap(), []);
+
+            let old = manager.view().applied();
+            group.key = UnlockKey::generate().unwrap();
+            change_unlock_key(&manager, &group.key).await;
+            let during = manager.duties().await.unwrap();
+            rows.holds_saves.store(false, SeqCst);
+            assert_eq!(during, [Duty::Maintain]);
+            until(async || manager.duties().await.unwrap().is_empty()).await;
+            drop(manager);
+            group.stop(1).await;
+            let (dir, keyring) = group.keyring(1).await;
+            assert!(dir.open(&keyring).unwrap().state().purged.index > old);
+        }
+
+        #[tokio::test(flavor = "multi_thread")]
+        async fn a_key_command_that_does_not_decode_is_named_and_the_application_can_take_it() {
+            // The first byte is the version of the format.
+            for version in [1, 200] {
+                let mut group = Group::made(1);
+                let bytes = [&[version], module_path!().as_bytes()].concat();
+                let command: ClusterCommand = from_value(json!(bytes)).unwrap();
+                let (manager, _) = group.found().await;
+                write(std::slice::from_ref(&manager), "before").await;
+                manager.raft().client_write(command.into()).await.unwrap_err();
+                let alert = group.alerts.recv_timeout(Duration::from_secs(60)).unwrap();
+                assert!(matches!(alert, Alert::Stopped(_)), "{alert}");
+                drop(manager);
+                group.network.0.lock().unwrap().clear();
+
+                let index = {
+                    let (dir, keyring) = group.keyring(1).await;
+                    let log = nodeseal_raft::Log::<u64>::new(dir.open(&keyring).unwrap()).unwrap();
+                    let entries = log.read::<raft::BasicNode, Command>(..).await.unwrap();
+                    let found = entries.iter().find(|entry| {
+                        use nodeseal_raft::format::Payload::Normal;
+                        matches!(&entry.payload, Normal(Command::Keys(it)) if it.encoded() == bytes)
+                    });
+                    found.unwrap().id.index
+                };
+                let refused = group.try_open(1, Rows::default()).await.unwrap_err();
+                for text in [alert.to_string(), refused.to_string()] {
+                    assert!(text.contains(&format!("entry {index}")), "{text}");
+                }
+
+                Rows::take_as_own(&bytes, true);
+                let (manager, _) = group.connect(1).await;
+                write(std::slice::from_ref(&manager), "after").await;
+                group.key = UnlockKey::generate().unwrap();
+                change_unlock_key(&manager, &group.key).await;
+                until(async || manager.duties().await.unwrap().is_empty()).await;
+                drop(manager);
+                group.stop(1).await;
+                Rows::take_as_own(&bytes, false);
+                let (manager, rows) = group.connect(1).await;
+                manager.sync().await.unwrap();
+                assert_eq!(rows.all(), ["before", IGNORED, "after"]);
+            }
+        }
+
+        /// Returns a group whose learner has started from a copy of its directory that lacks 20 rows.
+        async fn put_back() -> Group {
+            let mut group = Group::made(2);
+            let ((leader, _), (learner, _)) = (group.found().await, group.connect(2).await);
+            leader.raft().add_learner(2, raft::BasicNode::default(), true).await.unwrap();
+            let copy = group.disks[1].after_kill();
+            write_kib(&[leader], 20, 1).await;
+            learner.sync().await.unwrap();
+            // The leader has then heard that the rows have arrived.
+            learner.sync().await.unwrap();
+            drop(learner);
+            group.stop(2).await;
+            group.dirs[1] = describe(2, &copy, &group.sender);
+            group.connect(2).await;
+            group
+        }
+
+        fn maintenance_alert(group: &Group, seconds: u64) -> io::Error {
+            match group.alerts.recv_timeout(Duration::from_secs(seconds)) {
+                Ok(Alert::Maintenance(error)) => error,
+                other => panic!("{other:?}"),
+            }
+        }
+
+        #[tokio::test(flavor = "multi_thread")]
+        #[ignore = "slow: the alerts come after three minutes"]
+        async fn the_alerts_of_a_cut_off_and_a_put_back_follower_name_the_leader() {
+            let cut_off = Group::made(2);
+            cut_off.network.2.refuses_forwards.store(true, SeqCst);
+            let ((leader, _), _learner) = (cut_off.found().await, cut_off.connect(2).await);
+            leader.raft().add_learner(2, raft::BasicNode::default(), true).await.unwrap();
+            let groups = [cut_off, put_back().await];
+            let texts = groups.each_ref().map(|group| maintenance_alert(group, 400).to_string());
+            assert!(texts[0] != texts[1] && texts.iter().all(|it| it.contains(" 1 ")), "{texts:?}");
+        }
+    };
+}
