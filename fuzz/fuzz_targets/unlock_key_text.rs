@@ -24,7 +24,7 @@ fuzz_target!(|data: &[u8]| {
             let mut bytes = data.iter();
             let is_in_order =
                 key.to_text().bytes().skip(9).all(|digit| bytes.any(|it| *it == digit));
-            assert!(is_in_order || !data.is_ascii());
+            assert!(is_in_order || !data.is_ascii() || data.contains(&b'\\'));
         }
         Err(error) => {
             assert!(strict.is_none() && matches!(error, Error::KeyText(_) | Error::Saved(_)));
@@ -34,4 +34,11 @@ fuzz_target!(|data: &[u8]| {
     let key = UnlockKey::from_key(SecretKey::init(|bytes| *bytes = take(&mut rest)));
     let again = UnlockKey::from_text(&key.to_text()).expect("what was printed parses");
     assert!(again.ct_eq(&key));
+    // The rest of the input chooses the characters that are escaped.
+    let text = key.to_text();
+    let pieces = text.bytes().zip(rest.iter().chain([0].iter().cycle())).map(|(byte, how)| {
+        if how % 2 == 1 { format!("\\u{byte:04X}") } else { char::from(byte).to_string() }
+    });
+    let json = format!("\"{}\"", pieces.collect::<String>());
+    assert!(UnlockKey::from_saved(json.as_bytes()).expect("a JSON string is read").ct_eq(&key));
 });

@@ -24,8 +24,12 @@ pub enum SavedFault {
     Several,
     /// The only unlock key is in a comment.
     Commented,
-    /// The file holds another kind of secret, which the text names.
+    /// The file holds another kind of secret, or a card, which the text names.
     OtherKind(&'static str),
+}
+
+impl SavedFault {
+    pub(crate) const CARD: &str = "a recovery key's card";
 }
 
 impl fmt::Display for SavedFault {
@@ -36,6 +40,9 @@ impl fmt::Display for SavedFault {
             Self::NotText => "the file is not text",
             Self::Several => "the file holds several keys: remove or comment out all but one",
             Self::Commented => "the only key is in a comment",
+            Self::OtherKind(Self::CARD) => {
+                "the file holds a recovery key's card, which is only for enrolling and opens nothing"
+            }
             Self::OtherKind(kind) => {
                 return write!(f, "the text has the wrong prefix: the file holds {kind}");
             }

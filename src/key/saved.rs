@@ -17,6 +17,7 @@ mod plain;
 
 use find::{Form, RECOVERY, Rank, SHARE, UNLOCK};
 pub(crate) use plain::plain;
+use plain::unescaped;
 
 /// The longest input of [`UnlockKey::from_saved`] and its counterparts, in bytes.
 pub const MAX_SAVED: usize = 64 << 10;
@@ -29,6 +30,9 @@ impl UnlockKey {
     /// The file may be in UTF-8, UTF-16, UTF-32 or an 8-bit encoding. The key may be quoted, wrapped, repeated, or
     /// surrounded by other text, such as the output of `docker swarm unlock-key`. A key in a line that begins with `#`,
     /// `;` or `//` is ignored.
+    ///
+    /// If that gives no key, the escapes of a JSON string, such as `\n` and `\u002B`, are undone once, and the search is
+    /// repeated. So a key without escapes takes precedence. Comment lines keep their escapes.
     ///
     /// # Errors
     ///
@@ -51,7 +55,7 @@ impl UnlockKey {
     /// # Ok::<(), nodeseal::Error>(())
     /// ```
     pub fn from_saved(bytes: &[u8]) -> Result<Self> {
-        only(read(bytes, &UNLOCK, Self::from_text)?)
+        search(bytes, unlock_key)
     }
 
     /// Reads a file or a pipe to its end, and finds the key in it like [`UnlockKey::from_saved`].
@@ -99,7 +103,7 @@ impl RecoveryKey {
     /// # Ok::<(), nodeseal::Error>(())
     /// ```
     pub fn from_saved(bytes: &[u8]) -> Result<Self> {
-        only(read(bytes, &RECOVERY, Self::from_text)?)
+        search(bytes, recovery_key)
     }
 
     /// Reads the key from a file or a pipe, like [`UnlockKey::read_saved`], which has an example.
@@ -132,13 +136,13 @@ impl RecoveryShare {
     /// # Ok::<(), nodeseal::Error>(())
     /// ```
     pub fn all_from_saved(bytes: &[u8]) -> Result<Vec<Self>> {
-        read(bytes, &SHARE, Self::from_text)
+        search(bytes, |text| read(text, &SHARE, Self::from_text))
     }
 }
 
 impl RecoveryCard {
     /// Reads the card from a file as people save it: its bytes, or their base64 or hexadecimal text. The text may have
-    /// the encodings, quotes, comment lines and wrapping that [`UnlockKey::from_saved`] accepts.
+    /// the encodings, quotes, escapes, comment lines and wrapping that [`UnlockKey::from_saved`] accepts.
     ///
     /// # Errors
     ///
@@ -155,7 +159,10 @@ impl RecoveryCard {
     /// # Ok::<(), nodeseal::Error>(())
     /// ```
     pub fn from_saved(bytes: &[u8]) -> Result<Self> {
-        let text = text(bytes)?;
+        in_text(bytes, |text| Self::find(bytes, text))
+    }
+
+    fn find(bytes: &[u8], text: &[u8]) -> Result<Self> {
         for bytes in [Some(bytes), bytes.strip_prefix("\u{feff}".as_bytes())].into_iter().flatten()
         {
             if let Some((card, rest)) = bytes.split_at_checked(CARD_LEN)
@@ -166,7 +173,7 @@ impl RecoveryCard {
             }
         }
         let mut digits = SecretBytes::with_capacity(text.len());
-        let lines = text.expose().split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+        let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
         // A line of base64 may begin with slashes.
         for line in lines.filter(|line| !matches!(line, [b'#' | b';' | b'-', ..])) {
             for piece in line.split(|byte| b" \"'`=>".contains(byte)) {
@@ -179,10 +186,38 @@ impl RecoveryCard {
             base16ct::mixed::decode(digits.expose(), card.expose_mut()).is_ok()
                 || Base64Unpadded::decode(digits.expose(), card.expose_mut()).is_ok()
         });
-        match other_kind(text.expose()) {
+        match other_kind(text) {
             Some(fault) if !is_decoded => Err(Error::Saved(fault)),
             _ => Self::from_bytes(card.expose()),
         }
+    }
+}
+
+/// The key in a file that may hold either kind. `Way::read_saved` and the command share it.
+#[doc(hidden)]
+#[derive(Debug)]
+pub enum SavedKey {
+    Unlock(UnlockKey),
+    Recovery(RecoveryKey),
+    /// The unlock key of a file that also has a recovery key outside a comment.
+    Both(UnlockKey),
+}
+
+impl SavedKey {
+    /// Looks for both kinds before it undoes escapes, so that an escaped key never competes with a plain one.
+    ///
+    /// # Errors
+    ///
+    /// Fails like `Way::read_saved`.
+    pub fn find(bytes: &[u8]) -> Result<Self> {
+        search(bytes, |text| match (unlock_key(text), recovery_key(text)) {
+            (Ok(key), Ok(_)) if RECOVERY.rank(text) == Some(Rank::Key) => Ok(Self::Both(key)),
+            (Ok(key), _) => Ok(Self::Unlock(key)),
+            (Err(Error::Saved(SavedFault::OtherKind(_))), key) | (_, key @ Ok(_)) => {
+                key.map(Self::Recovery)
+            }
+            (Err(error), Err(_)) => Err(error),
+        })
     }
 }
 
@@ -202,8 +237,8 @@ pub(crate) fn read_all(mut reader: impl Read) -> Result<SecretBytes> {
     Ok(bytes)
 }
 
-/// Returns the plain text of a file that is neither too long nor empty.
-fn text(bytes: &[u8]) -> Result<SecretBytes> {
+/// Runs `find` on the plain text of a file, and again without its escapes if that has no key.
+fn in_text<T>(bytes: &[u8], find: impl Fn(&[u8]) -> Result<T>) -> Result<T> {
     if bytes.len() > MAX_SAVED {
         return Err(Error::Saved(SavedFault::TooLong));
     }
@@ -211,15 +246,34 @@ fn text(bytes: &[u8]) -> Result<SecretBytes> {
     if text.expose().trim_ascii().is_empty() {
         return Err(Error::Saved(SavedFault::Empty));
     }
-    Ok(text)
+    match find(text.expose()) {
+        found @ (Ok(_) | Err(Error::Saved(SavedFault::Several))) => found,
+        Err(_) if text.expose().contains(&b'\\') => find(unescaped(text.expose()).expose()),
+        refused => refused,
+    }
+}
+
+/// Like [`in_text`], and names a card, which has no prefix to show what it is.
+fn search<T>(bytes: &[u8], find: impl Fn(&[u8]) -> Result<T>) -> Result<T> {
+    in_text(bytes, find).map_err(|error| match RecoveryCard::from_saved(bytes) {
+        Ok(_) => Error::Saved(SavedFault::OtherKind(SavedFault::CARD)),
+        Err(_) => error,
+    })
+}
+
+fn unlock_key(text: &[u8]) -> Result<UnlockKey> {
+    only(read(text, &UNLOCK, UnlockKey::from_text)?)
+}
+
+fn recovery_key(text: &[u8]) -> Result<RecoveryKey> {
+    only(read(text, &RECOVERY, RecoveryKey::from_text)?)
 }
 
 /// Returns the distinct keys of one form, at least one.
-fn read<T>(bytes: &[u8], form: &Form, parse: fn(&str) -> Result<T>) -> Result<Vec<T>> {
+fn read<T>(text: &[u8], form: &Form, parse: fn(&str) -> Result<T>) -> Result<Vec<T>> {
     /// A set has no more shares.
     const MOST: usize = 255;
-    let text = text(bytes)?;
-    let mut found: Vec<_> = form.all(text.expose()).collect();
+    let mut found: Vec<_> = form.all(text).collect();
     // A title that names the prefix, or a key that is commented out, yields to a real key.
     let best = found.iter().map(|one| one.rank).max();
     found.retain(|one| Some(one.rank) == best);
@@ -242,8 +296,8 @@ fn read<T>(bytes: &[u8], form: &Form, parse: fn(&str) -> Result<T>) -> Result<Ve
     if !keys.is_empty() {
         return Ok(keys);
     }
-    let is_binary = text.expose().iter().any(|byte| byte.is_ascii_control() && *byte != b'\n');
-    Err(match other_kind(text.expose()) {
+    let is_binary = text.iter().any(|byte| byte.is_ascii_control() && *byte != b'\n');
+    Err(match other_kind(text) {
         Some(fault) => Error::Saved(fault),
         None if is_binary => Error::Saved(SavedFault::NotText),
         None if form.is_hex => Error::Recovery(RecoveryFault::Name),
@@ -252,8 +306,9 @@ fn read<T>(bytes: &[u8], form: &Form, parse: fn(&str) -> Result<T>) -> Result<Ve
 }
 
 fn other_kind(text: &[u8]) -> Option<SavedFault> {
-    let form = [UNLOCK, RECOVERY, SHARE].into_iter().find(|form| form.all(text).next().is_some());
-    form.map(|form| SavedFault::OtherKind(form.name))
+    // A title may name another prefix. Among equals, the last one wins.
+    let found = [SHARE, RECOVERY, UNLOCK].into_iter().filter_map(|it| Some((it.rank(text)?, it)));
+    found.max_by_key(|(rank, _)| *rank).map(|(_, form)| SavedFault::OtherKind(form.name))
 }
 
 fn only<T>(mut keys: Vec<T>) -> Result<T> {

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use super::format::{KeyFile, SlotLine, Slots};
 use super::slot::{Head, Opener, With};
-use crate::error::{Error, SavedFault};
-use crate::key::{Costs, Credential, RecoveryKey, SlotId, UnlockKey, read_all};
+use crate::error::Error;
+use crate::key::{Costs, Credential, SavedKey, SlotId, read_all};
 use crate::secret::SecretKey;
 
 mod trial;
@@ -176,7 +176,10 @@ impl Way {
     }
 
     /// Creates a way that uses the unlock key or the recovery key in a file or a pipe, whichever it holds. It reads now,
-    /// like [`UnlockKey::read_saved`].
+    /// like [`UnlockKey::read_saved`](crate::UnlockKey::read_saved).
+    ///
+    /// It takes every file that the command's `--unlock-key-file` takes. Of both kinds, it uses the unlock key, unless
+    /// that is commented out or malformed.
     ///
     /// # Examples
     ///
@@ -191,16 +194,13 @@ impl Way {
     ///
     /// # Errors
     ///
-    /// Fails like [`RecoveryKey::read_saved`] if it holds only a malformed recovery key, and otherwise like
-    /// [`UnlockKey::read_saved`].
+    /// Fails like [`RecoveryKey::read_saved`](crate::RecoveryKey::read_saved) if it holds only a malformed recovery key,
+    /// and otherwise like [`UnlockKey::read_saved`](crate::UnlockKey::read_saved).
     pub fn read_saved(reader: impl Read) -> Result<Self, Error> {
-        let saved = read_all(reader)?;
-        match UnlockKey::from_saved(saved.expose()) {
-            Err(Error::Saved(SavedFault::OtherKind(_))) => {
-                RecoveryKey::from_saved(saved.expose()).map(Self::key)
-            }
-            key => key.map(Self::key),
-        }
+        Ok(match SavedKey::find(read_all(reader)?.expose())? {
+            SavedKey::Unlock(key) | SavedKey::Both(key) => Self::key(key),
+            SavedKey::Recovery(key) => Self::key(key),
+        })
     }
 
     /// Creates a way that calls `ask` for a key or passphrase, for example from a prompt or another machine.

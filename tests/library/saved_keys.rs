@@ -1,9 +1,11 @@
 //! Keys, shares, cards and passphrases as people save and type them.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read};
 
 use base64ct::{Base64, Encoding};
 use nodeseal::key::{MAX_SAVED, RecoveryCard, RecoveryShare};
+use nodeseal::keyring::{Order, Way};
 use nodeseal::secret::{SecretBytes, SecretKey};
 use nodeseal::{
     Costs, Error, Identity, KeyTextFault, Keyring, LockPolicy, Opened, Passphrase, Protector,
@@ -136,6 +138,139 @@ fn a_card_is_read_as_bytes_and_as_text() {
     }
     for file in [&card[1..], &[card, b"x"].concat(), &base64.as_bytes()[..900]] {
         assert!(matches!(RecoveryCard::from_saved(file), Err(Error::Corrupted { .. })));
+    }
+}
+
+/// Returns `text` as a JSON string: as `serde_json` writes it, with the escapes of PHP and .NET, and all in escapes.
+fn in_json(text: &str) -> [String; 3] {
+    let usual = serde_json::to_string(text).unwrap();
+    let units: String = text.encode_utf16().map(|unit| format!("\\u{unit:04x}")).collect();
+    let all = [usual.replace('/', "\\/").replace('+', "\\u002B"), usual, format!("\"{units}\"")];
+    for json in &all {
+        assert_eq!(serde_json::from_str::<String>(json).unwrap(), text);
+    }
+    all
+}
+
+/// Returns JSON files that hold `key`.
+fn json_files(key: &str) -> Vec<Vec<u8>> {
+    let breaks = ["\n", "\r\n", "\r", "\t", "\u{c}", " \\\n", "\u{a0}", "\u{200b}"];
+    let mut texts = breaks.map(|between| wrapped(key, 20, between)).to_vec();
+    texts.push(format!("🔑 C:\\new \"{}\"\u{8}\n", key.replace('-', "\u{2011}")));
+    let strings = texts.iter().flat_map(|text| in_json(text));
+    strings.flat_map(|string| encodings(&format!("{{\"notes\": {string}}}\n"))).collect()
+}
+
+#[test]
+fn a_json_string_gives_the_same_key() {
+    for byte in [0x5a, 0xff, 0xfb] {
+        for file in json_files(&unlock(byte)) {
+            let key = UnlockKey::from_saved(&file).map(|key| *key.secret().expose());
+            assert_eq!(key.ok(), Some([byte; 32]), "{:?}", String::from_utf8_lossy(&file));
+        }
+    }
+    let key = recovery().to_text();
+    for file in json_files(&key) {
+        assert_eq!(RecoveryKey::from_saved(&file).unwrap().to_text(), key);
+    }
+    let shares: Vec<_> = recovery().split(2, 2).unwrap().iter().map(|it| it.to_text()).collect();
+    let texts = |file: &[u8]| -> Vec<_> {
+        RecoveryShare::all_from_saved(file).unwrap().iter().map(RecoveryShare::to_text).collect()
+    };
+    for file in json_files(&shares[0]) {
+        assert_eq!(texts(&file), shares[..1]);
+    }
+    let pages = [wrapped(&shares[0], 40, "\n"), shares[1].to_string()];
+    assert_eq!(texts(&serde_json::to_vec(&pages).unwrap()), shares);
+    let card = recovery().card().to_bytes();
+    for file in in_json(&wrapped(&Base64::encode_string(card.expose()), 76, "\r\n")) {
+        let read = RecoveryCard::from_saved(file.as_bytes()).unwrap();
+        assert_eq!(read.to_bytes().expose(), card.expose());
+    }
+}
+
+#[test]
+fn a_fault_in_a_json_string_is_named() {
+    let misread = wrapped(&recovery().to_text().replacen("a7", "a1", 1), 40, "\n");
+    for file in in_json(&misread) {
+        let read = RecoveryKey::from_saved(file.as_bytes());
+        assert!(matches!(read, Err(Error::Recovery(RecoveryFault::Misread))), "{file}");
+    }
+    for file in in_json(&format!("{} {}", unlock(0xfb), unlock(0xef))) {
+        let read = UnlockKey::from_saved(file.as_bytes());
+        assert!(matches!(read, Err(Error::Saved(SavedFault::Several))), "{file}");
+    }
+}
+
+#[test]
+fn escapes_change_no_other_result() {
+    let (key, other) = (unlock(0xfb), unlock(1));
+    let read = |file: &str| UnlockKey::from_saved(file.as_bytes());
+    assert_eq!(*read(&format!("{other} {}", in_json(&key)[2])).unwrap().to_text(), other);
+    for (file, expected) in [
+        (format!(r#""{key}\n# {other}""#), SavedFault::Several),
+        (format!(r#"// "old": "key:\n{key}""#), SavedFault::Commented),
+    ] {
+        assert!(matches!(read(&file), Err(Error::Saved(fault)) if fault == expected), "{file}");
+    }
+    for escape in ["\\", "\\u", "\\u002", "\\u+02B", "\\ud800", "\\x2B", "\\\\u002B"] {
+        assert!(matches!(read(&key.replace('+', escape)), Err(Error::KeyText(_))), "{escape}");
+    }
+    for file in [r"C:\backup\u0000", r"\n", "\\"] {
+        assert!(matches!(read(file), Err(Error::KeyText(KeyTextFault::Prefix))), "{file}");
+    }
+}
+
+#[test]
+fn a_file_of_another_kind_is_named() {
+    let kinds = |file: &[u8]| {
+        let errors = [
+            UnlockKey::from_saved(file).err(),
+            RecoveryKey::from_saved(file).err(),
+            RecoveryShare::all_from_saved(file).err(),
+            Way::read_saved(file).err(),
+        ];
+        let kind = |error| match error {
+            Error::Saved(SavedFault::OtherKind(kind)) => kind,
+            other => panic!("{other:?}"),
+        };
+        errors.into_iter().flatten().map(kind).collect::<BTreeSet<_>>()
+    };
+    let share = recovery().split(2, 2).unwrap()[0].to_text();
+    let card = recovery().card().to_bytes();
+    let hex: String = card.expose().iter().map(|byte| format!("{byte:02x}")).collect();
+    let named = kinds(card.expose());
+    for text in [Base64::encode_string(card.expose()), hex] {
+        assert_eq!(kinds(text.as_bytes()), named);
+    }
+    for text in [unlock(1).as_bytes(), recovery().to_text().as_bytes(), share.as_bytes()] {
+        assert!(named.len() == 1 && named.is_disjoint(&kinds(text)));
+    }
+}
+
+#[test]
+fn a_way_takes_the_key_that_is_in_effect() {
+    let (dir, me) = (tempfile::tempdir().unwrap(), Identity::new("prod", "m1").unwrap());
+    let (key, wrong) = (unlock(0xfb), unlock(0xfb).replace('7', "8"));
+    let protector = Protector::unlock_key(&key.parse().unwrap());
+    let keyring = Keyring::create(dir.path(), &me, protector, &[]).unwrap();
+    keyring.add_recovery(&recovery().card()).unwrap();
+    drop(keyring);
+    let (paper, wrong_paper) = (recovery().to_text(), RecoveryKey::generate().unwrap().to_text());
+    let (paper, wrong_paper) = (&*paper, &*wrong_paper);
+    for file in [
+        format!("# {wrong}\n{paper}"),
+        format!("{}\n{paper}", &wrong[..30]),
+        format!("{}\n{paper}", in_json(&wrong)[0]),
+        format!("{key}\n{wrong_paper}"),
+        format!("{key}\n# {wrong_paper}"),
+        in_json(&key)[0].clone(),
+        in_json(&wrapped(paper, 40, "\n"))[0].clone(),
+    ] {
+        let opened = Keyring::open(dir.path(), &me, LockPolicy::Locked).unwrap();
+        let Opened::Locked(locked) = opened else { panic!("not locked") };
+        let way = Way::read_saved(file.as_bytes()).expect(&file);
+        assert!(locked.unlock_any(vec![way], Order::InTurn).is_ok(), "{file}");
     }
 }
 

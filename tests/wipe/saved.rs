@@ -27,6 +27,8 @@ fn leaves_no_copy(text: &str, raw: &[u8], reads: impl Fn(&[u8]) -> bool) {
     let files = [
         (true, format!("\u{feff}# production\r\n\"{text}\"\r\n")),
         (true, format!("\u{feff}{head}\r\n  {tail}\r\n")),
+        (true, format!("\u{feff}\"{head}\\r\\n{tail}\"")),
+        (false, format!("\u{feff}\"{head}\\n{}\"", &tail[..22])),
         (false, format!("\u{feff}{}", &text[..text.len() - 10])),
         (false, format!("\u{feff}{text}{}", " ".repeat(64 << 10))),
     ];

@@ -97,6 +97,8 @@ fn native(seeds: &mut Seeds) {
     let shares = recovery.split(2, 3).expect("a threshold of the number");
     let shares: Vec<_> = shares.iter().map(|share| share.to_text().to_string()).collect();
     seeds.add("recovery_text", "shares", shares.join("\n"));
+    seeds.add("recovery_text", "json", recovery.to_text().replace("5-0", "5\\r\\n0").as_bytes());
+    seeds.add("unlock_key_text", "json", key.to_text().replace('G', "\\u0047").as_bytes());
     seeds.add("unlock_key_text", "line", format!("{}\n", *key.to_text()));
 
     // An offer of generation 5, and its settling.

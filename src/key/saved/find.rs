@@ -49,6 +49,11 @@ impl Form {
         })
     }
 
+    /// Returns the rank of the best occurrence in plain text.
+    pub(super) fn rank(&self, text: &[u8]) -> Option<Rank> {
+        self.all(text).map(|one| one.rank).max()
+    }
+
     fn after_prefix<'a>(&self, mut rest: &'a [u8]) -> Option<&'a [u8]> {
         for wanted in self.prefix.iter().filter(|byte| **byte != b'-') {
             let (first, after) = rest.split_first()?;

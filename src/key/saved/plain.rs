@@ -6,13 +6,7 @@ use crate::secret::SecretBytes;
 /// other characters. Invisible characters are dropped.
 pub(crate) fn plain(bytes: &[u8]) -> SecretBytes {
     let mut text = SecretBytes::with_capacity(bytes.len());
-    let mut after_return = false;
-    let mut put = |character: char| {
-        if !(after_return && character == '\n') {
-            text.extend_from_slice(ascii(character).as_slice());
-        }
-        after_return = character == '\r';
-    };
+    let mut put = writer(&mut text);
     let (width, is_big_endian) = encoding(bytes);
     if width == 1 {
         for chunk in bytes.utf8_chunks() {
@@ -27,7 +21,58 @@ pub(crate) fn plain(bytes: &[u8]) -> SecretBytes {
             put(char::from_u32(code).unwrap_or('?'));
         }
     }
+    drop(put);
     text
+}
+
+/// Returns the plain text with the escapes of a JSON string undone. Any other backslash stays.
+pub(super) fn unescaped(plain: &[u8]) -> SecretBytes {
+    let mut text = SecretBytes::with_capacity(plain.len());
+    for mut rest in plain.split_inclusive(|byte| *byte == b'\n') {
+        // A line break would end the comment, and bring back a key that was given up.
+        let is_comment = matches!(rest.trim_ascii(), [b'#' | b';', ..] | [b'/', b'/', ..]);
+        let mut put = writer(&mut text);
+        while let Some((&byte, after)) = rest.split_first() {
+            let escaped = if byte == b'\\' && !is_comment { escape(after) } else { None };
+            let (character, after) = escaped.unwrap_or((char::from(byte), after));
+            put(character);
+            rest = after;
+        }
+    }
+    text
+}
+
+/// Decodes what follows a backslash, and returns the rest too.
+fn escape(text: &[u8]) -> Option<(char, &[u8])> {
+    let (letter, rest) = text.split_first()?;
+    let character = match letter {
+        b'"' | b'/' | b'\\' => char::from(*letter),
+        b'n' | b'f' => '\n',
+        b'r' => '\r',
+        b't' => '\t',
+        b'b' => '?',
+        b'u' => {
+            let ((digits, rest), mut code) = (rest.split_first_chunk::<4>()?, [0; 2]);
+            base16ct::mixed::decode(digits, &mut code).ok()?;
+            // An escaped control character does not make the file binary.
+            let character = char::from_u32(u16::from_be_bytes(code).into())
+                .filter(|it| it.is_whitespace() || !it.is_control());
+            return Some((character.unwrap_or('?'), rest));
+        }
+        _ => return None,
+    };
+    Some((character, rest))
+}
+
+/// Returns a function that appends a character to `text` as ASCII.
+fn writer(text: &mut SecretBytes) -> impl FnMut(char) {
+    let mut after_return = false;
+    move |character| {
+        if !(after_return && character == '\n') {
+            text.extend_from_slice(ascii(character).as_slice());
+        }
+        after_return = character == '\r';
+    }
 }
 
 /// Returns the bytes per code unit, and `true` if they are big-endian.

@@ -8,9 +8,9 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use nodeseal::cluster::MAX_PAYLOAD;
-use nodeseal::key::{MAX_SAVED, RecoveryCard};
+use nodeseal::key::{MAX_SAVED, RecoveryCard, SavedKey};
 use nodeseal::secret::SecretBytes;
-use nodeseal::{Error, KeyTextFault, RecoveryFault, RecoveryKey, SavedFault, UnlockKey};
+use nodeseal::{Error, KeyTextFault, RecoveryFault, SavedFault, UnlockKey};
 
 use crate::fail::{Failure, Result};
 use crate::key::Key;
@@ -57,13 +57,10 @@ pub(crate) fn key(path: &Path) -> Result<Key> {
 }
 
 pub(super) fn parse_key(bytes: &[u8]) -> nodeseal::Result<Key> {
-    match (UnlockKey::from_saved(bytes), RecoveryKey::from_saved(bytes)) {
-        (Ok(_), Ok(_)) => Err(Error::Saved(SavedFault::Several)),
-        (Ok(key), Err(_)) => Ok(Key::Unlock(key)),
-        (Err(Error::Saved(SavedFault::OtherKind(_))), key) | (_, key @ Ok(_)) => {
-            key.map(Key::Recovery)
-        }
-        (Err(error), Err(_)) => Err(error),
+    match SavedKey::find(bytes)? {
+        SavedKey::Unlock(key) => Ok(Key::Unlock(key)),
+        SavedKey::Recovery(key) => Ok(Key::Recovery(key)),
+        SavedKey::Both(_) => Err(Error::Saved(SavedFault::Several)),
     }
 }
 

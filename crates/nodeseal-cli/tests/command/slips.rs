@@ -27,6 +27,7 @@ mod remove_lock;
 mod salvage;
 #[cfg(target_os = "linux")]
 mod salvage_check;
+mod saved_keys;
 mod selector;
 mod swarm_keys;
 mod unfinished;
