@@ -297,6 +297,7 @@ impl Directory {
     /// - The snapshot is sealed under a new DEK, and the key file is locked with the same unlock key.
     /// - Certificates and other files are copied. A certificate that is missing, expired or another node's is reissued
     ///   if the store has the CA's key. [`Directory::diagnose`] on the result finds those that still do not fit.
+    /// - It belongs to the log's node, unless the cluster's members include the certificate's node and not the log's.
     /// - The raft index is beyond every index seen, so no version is assigned twice.
     /// - A key file left behind by a crash is used if the regular one is unusable, has no DEK, or opens less data.
     ///

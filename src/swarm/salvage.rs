@@ -170,7 +170,10 @@ impl Salvage {
         }
         let kek = key.filter(|_| locked);
         let mut salvage = Parts { fs, layout: &layout, found: &found, notes: &mut notes };
-        let member = salvage.member(&image, &keys)?;
+        let certified = salvage.instead_of_log(&image, &keys)?;
+        // Another node's log says nothing about this one's identity or vote.
+        let own_log = certified.is_none().then_some(&found.log);
+        let member = certified.map_or_else(|| salvage.member(&image, &keys), Ok)?;
         let known = reach.index.max(image.greatest_version());
         salvage.members(&mut image, &member);
         // With several managers, the store has the key of every version up to that of its last change.
@@ -187,7 +190,7 @@ impl Salvage {
         let (files, startable) =
             Files::find((fs, exact), dir, &layout, &keys, &member, ca.as_ref(), &mut notes)?;
 
-        let before = found.log.hard_state.unwrap_or_default();
+        let before = own_log.and_then(|log| log.hard_state).unwrap_or_default();
         let term = reach.term;
         let vote = if before.term == term { before.vote } else { 0 };
         let index = known.max(kek_version);
@@ -196,7 +199,8 @@ impl Salvage {
         let cipher = mandatory.max(cipher).max(found.cipher());
         let hard_state = HardState { term, vote, commit: index };
         let point = SnapshotPoint { index, term, voters: image.members.keys().copied().collect() };
-        let metadata = found.log.metadata.clone().unwrap_or_else(|| member.encode());
+        let metadata =
+            own_log.and_then(|log| log.metadata.clone()).unwrap_or_else(|| member.encode());
         let report = SalvageReport { objects: image.counts(), index, findings, notes, startable };
         let kek = kek.map(|key| SecretKey::init(|copy| *copy = *key.secret().expose()));
         let dir = dir.to_owned();
@@ -250,6 +254,11 @@ impl Salvage {
     }
 }
 
+/// Returns the member that a certificate names.
+fn held_by<'a>(image: &'a Image, der: &[u8]) -> Option<&'a RaftMember> {
+    image.members.values().find(|member| certificate::contains(der, member.node_id.as_bytes()))
+}
+
 /// The inputs from which the new directory is assembled.
 struct Parts<'a> {
     fs: &'a dyn Fs,
@@ -263,16 +272,33 @@ impl Parts<'_> {
         self.notes.push(text.into());
     }
 
+    /// Returns the certificate's node, if the cluster lists it as a member and does not list the log's.
+    fn instead_of_log(&mut self, image: &Image, keys: &NodeKeys) -> Result<Option<RaftMember>> {
+        let is_listed = |own: &&RaftMember| {
+            image.members.values().any(|it| it.raft_id == own.raft_id || it.node_id == own.node_id)
+        };
+        let Some(logs) = self.found.log.member.as_ref().filter(|own| !is_listed(own)) else {
+            return Ok(None);
+        };
+        let held = certificate::of_key(self.fs, self.layout, Some(&keys.tls_key))?;
+        let member = held.and_then(|held| held_by(image, &held.der));
+        if let Some(member) = member {
+            self.note(format!(
+                "the log is of node {}, which the cluster does not list: the new directory belongs \
+                 to node {}, like the certificate",
+                logs.node_id, member.node_id
+            ));
+        }
+        Ok(member.cloned())
+    }
+
     /// Identifies the node from its log, or else from the store and its certificate.
     fn member(&mut self, image: &Image, keys: &NodeKeys) -> Result<RaftMember> {
         if let Some(member) = &self.found.log.member {
             return Ok(member.clone());
         }
         let member = match certificate::of_key(self.fs, self.layout, Some(&keys.tls_key))? {
-            Some(held) => image
-                .members
-                .values()
-                .find(|member| certificate::contains(&held.der, member.node_id.as_bytes())),
+            Some(held) => held_by(image, &held.der),
             None => image.members.values().next().filter(|_| image.members.len() == 1),
         };
         let Some(member) = member else {

@@ -38,3 +38,25 @@ fn a_result_that_doctor_rejects_is_no_success() {
         assert_eq!(codes(&place, &format!("faketime -f {shift}"), ""), [4, 4], "{shift}");
     }
 }
+
+#[test]
+fn a_log_of_another_cluster_does_not_replace_the_node() {
+    use nodeseal::swarm::Directory;
+    let place = Place::open();
+    let [old, fresh] =
+        ["2-snapshots", "1-autolocked"].map(|it| crate::renewed(Capture::unpack(it)));
+    let [old_dir, fresh_dir] = [&old, &fresh].map(state_dir);
+    place.write("swarm.key", key_text(&old).as_bytes());
+    place.shell(&format!(
+        "cp -a '{fresh_dir}' swarm; rm -r swarm/certificates; cp -a '{old_dir}/certificates' swarm"
+    ));
+    assert_eq!(codes(&place, "", &format!("--with '{old_dir}'")), [0, 0]);
+    let [before, after] = [old.dir(), place.path("new")]
+        .map(|dir| Directory::open(dir, old.key().as_ref()).unwrap().state().unwrap());
+    assert_eq!(after.raft.member, before.raft.member);
+    assert_eq!(after.objects.members, before.objects.members);
+    let vote = after.raft.hard_state.unwrap().vote;
+    assert!(vote == 0 || after.objects.members.contains_key(&vote));
+    let [kept, own] = ["new", "swarm"].map(|it| format!("{it}/certificates/swarm-node.crt"));
+    assert_eq!(place.read(&kept), place.read(&own));
+}
