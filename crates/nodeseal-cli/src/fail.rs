@@ -4,6 +4,7 @@ mod advice;
 
 use core::fmt;
 use core::time::Duration;
+use std::fs::DirEntry;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -118,6 +119,27 @@ impl Failure {
     }
 }
 
+/// Returns the message of a library error. The library calls a directory missing if it has no log, and a file if its
+/// directory is gone.
+pub(crate) fn cause(error: &Error) -> String {
+    let Error::Missing(path) = error else { return error.to_string() };
+    let is_segment = |entry: DirEntry| {
+        entry.path().extension().is_some_and(|it| it == "wal")
+            && entry.file_type().is_ok_and(|it| it.is_file())
+    };
+    let name = path.display();
+    match (path.read_dir().map(|entries| entries.flatten().any(is_segment)), path.parent()) {
+        (Ok(_), _) if path.join("store.restoring").exists() => {
+            format!("the restore into {name} did not finish")
+        }
+        (Ok(false), _) => format!("{name} has no segment of a log (a regular file *.wal)"),
+        (_, Some(dir)) if path.ends_with("store.lock") && !dir.exists() => {
+            Error::Missing(dir.to_owned()).to_string()
+        }
+        _ => error.to_string(),
+    }
+}
+
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         Self::Library(error)
@@ -159,7 +181,7 @@ impl fmt::Display for Failure {
             Self::Library(Error::Poisoned) => {
                 f.write_str("an earlier write failed: check the disk, then run the command again")
             }
-            Self::Library(error) => write!(f, "{error}{}", advice::after_error(error)),
+            Self::Library(error) => write!(f, "{}{}", cause(error), advice::after_error(error)),
             Self::Io(path, error) => {
                 write!(f, "{}: {error}{}", path.display(), advice::after_io(error))
             }
@@ -169,7 +191,7 @@ impl fmt::Display for Failure {
             Self::Canceled => f.write_str("interrupted at the prompt"),
             Self::Refused(why) | Self::Usage(why) => f.write_str(why),
             Self::Log(error, dir) => {
-                let dir = dir.display();
+                let (error, dir) = (cause(error), dir.display());
                 write!(
                     f,
                     "{error}; run `store repair --dir {dir}/log --keys {dir}/keys --name \
@@ -179,7 +201,8 @@ impl fmt::Display for Failure {
             }
             Self::Unsalvageable(error) => write!(
                 f,
-                "{error}; try again if another command was changing the store, or else `restore` a backup"
+                "{}; try again if another command was changing the store, or else `restore` a backup",
+                cause(error)
             ),
             Self::Audit(error) => {
                 write!(
@@ -198,11 +221,11 @@ impl fmt::Display for Failure {
             Self::OlderLog { log, audit } => write!(
                 f,
                 "rolled back: the log ends with entry {log}, but entry {audit} is in the \
-                 audit file, so the log was replaced with an older copy: to accept that copy, \
-                 run `audit restart`"
+                 audit file, so the log was replaced with an older copy, or cut off: to accept \
+                 that, run `audit restart`"
             ),
             Self::NotUpgraded(error, advice) => {
-                write!(f, "{error}; nothing was upgraded: {advice}")
+                write!(f, "{}; nothing was upgraded: {advice}", cause(error))
             }
             Self::Unfinished(dir, command) => {
                 write!(f, "{}: `{command}` did not finish: run it again", dir.display())

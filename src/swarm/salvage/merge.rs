@@ -395,7 +395,8 @@ pub(super) fn read_merged(
         locks.extend(folio.locks);
     }
     for (dir, _) in waiting {
-        notes.push(format!("{} is left out: it belongs to another cluster", dir.display()));
+        let why = "it belongs to another cluster, or too little is left to tell";
+        notes.push(format!("{} is left out: {why}", dir.display()));
     }
     let end = whole.end();
     let mut left = Findings::default();

@@ -60,10 +60,6 @@ pub(super) fn after_error(error: &Error) -> String {
             "; check the path, and that its volume is mounted; if node.keys.spare is there, run \
              `keys restore`"
         }
-        Error::Missing(path) if path.is_dir() => {
-            "; the directory is there, but not the files that belong in it: check the path, and that \
-             its volume is mounted"
-        }
         Error::Missing(path) if path.parent().is_some_and(lacks_directory) => {
             "; its directory does not exist: check the path, and that its volume is mounted"
         }

@@ -6,7 +6,7 @@ use nodeseal::store::{Accept, Corruption, Options};
 use nodeseal::{Error, ErrorKind, Keyring, Store};
 
 use super::{StoreArgs, UNSUPPORTED, is_damage};
-use crate::fail::{CORRUPTED, Failure, Result};
+use crate::fail::{CORRUPTED, Failure, Result, cause};
 use crate::keys::Access;
 
 const ALL: [Accept; 6] = [
@@ -32,7 +32,7 @@ pub(super) fn run(args: &StoreArgs, accept: bool) -> Result<ExitCode> {
     if is_older || is_earlier || !is_unsupported && !is_damage(&error, &args.dir) {
         return Err(error.into());
     }
-    say!("refused: {error}")?;
+    say!("refused: {}", cause(&error))?;
     if is_unsupported {
         say!("{UNSUPPORTED}")?;
     }

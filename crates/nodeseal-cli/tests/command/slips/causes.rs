@@ -118,3 +118,41 @@ fn a_rollback_that_changes_no_secret_says_so() {
     }
     assert_eq!(place.messages("service update web --rollback"), 1);
 }
+
+#[test]
+fn a_directory_that_is_there_is_not_called_missing() {
+    let place = Place::open();
+    let _manager = place.manager();
+    let store = "--dir data/log --keys data/keys --name cluster";
+    let lines = [
+        "status".to_owned(),
+        "secret rm a".to_owned(),
+        "backup saved --salvage".to_owned(),
+        format!("store inspect {store}"),
+        format!("store verify {store}"),
+        format!("store repair {store} --dry-run"),
+        "swarm rotate-dek --state-dir swarm --unlock-key-file swarm.key".to_owned(),
+    ];
+    let dirs = ["data/log", "swarm/raft/wal-v3-encrypted"];
+    let said = |line: &String| {
+        let output = place.run(line);
+        assert_ne!(code(&output), 0, "{line}");
+        let said = text(&output.stdout) + &text(&output.stderr);
+        assert!(
+            dirs.iter().all(|dir| !said.contains(&Error::Missing(dir.into()).to_string())),
+            "{said}"
+        );
+        said
+    };
+    place.shell("rm data/log/*.wal swarm/raft/wal-v3-encrypted/*");
+    let emptied = lines.each_ref().map(said);
+    place.write("data/log/store.restoring", b"");
+    assert_ne!(said(&lines[0]), emptied[0]);
+}
+
+#[test]
+fn a_lost_directory_has_one_refusal_for_readers_and_writers() {
+    let place = Place::open();
+    place.shell("rm -r data/log");
+    assert_eq!(place.refusal("secret rm @", "absent"), place.refusal("secret ls", "absent"));
+}
