@@ -9,12 +9,12 @@ use super::examine::{look, missing_or};
 use super::format::{self, META, RECORD, SNAPSHOT, STATE, SnapshotHeader, TABLE};
 use super::high_water::{self, HighWater};
 use super::options::Options;
-use super::snapshot::{STREAM, open_stream};
+use super::snapshot::{STREAM, is_marked, open_stream};
 use super::{Store, earlier, frames, names, table};
 use crate::error::{Error, Result};
-use crate::fs::Fs;
+use crate::fs::{self, Fs};
 use crate::keyring::{Keyring, Keyspace, Location};
-use crate::seal::{Cells, Log, LogId, StreamId, Streams};
+use crate::seal::{Cells, Log, LogId, STREAM_HEADER_LEN, StreamId, Streams};
 use crate::wal::{self, Check, RecordType as Frame, SegmentItem, SegmentReader, Tail};
 
 /// The kind of a file in a store's directory.
@@ -40,9 +40,10 @@ pub enum StoreFileKind {
 pub enum Condition {
     /// It opens successfully.
     Good,
-    /// It is well formed, but cannot be checked further without the keys.
+    /// It cannot be checked further without the keys, or without a part of the log that is lost. It may be needed.
     Unopened,
-    /// It is a leftover: an unreferenced snapshot or an unfinished temporary file.
+    /// It is a leftover: an unreferenced snapshot or an unfinished temporary file, in a store that is not known to be
+    /// damaged. Foreign files and the store's small auxiliary files have this condition too.
     Unused,
     /// An incomplete write at the end of the log.
     Torn(&'static str),
@@ -138,7 +139,8 @@ impl Store {
             streams: keyspace.streams(),
             keyspace,
         });
-        let mut looking = Looking { fs: &*fs, keys, each: &mut each, headers: BTreeMap::new() };
+        let (name, headers) = (&options.name, BTreeMap::new());
+        let mut looking = Looking { fs: &*fs, name, keys, each: &mut each, headers };
         let mut files = Vec::new();
         let segments = names::segments(&*fs, &dir)?;
         let count = segments.len();
@@ -154,9 +156,11 @@ impl Store {
                 files.push(FileReport::of(path, StoreFileKind::HighWater, Condition::Missing));
             }
         }
+        let mut is_rescued = false;
         if let Some(keyspace) = keyspace {
             match look(&*fs, &dir, &keyspace, options, false) {
                 Ok(looked) => {
+                    is_rescued = !looked.needed.is_empty();
                     let opened = looked.snapshot().map(|(id, header)| {
                         let path = dir.join(format!("{id}.snap"));
                         if files.iter().all(|known| known.path != path) {
@@ -187,13 +191,40 @@ impl Store {
                 Err(error) => refusal = Some(error),
             }
         }
+        if let Some(refusal) = &refusal {
+            blame(&mut files, refusal);
+        }
+        let is_in_doubt = is_rescued
+            || refusal.is_some()
+            || count == 0
+            || files.iter().any(|file| file.condition == Condition::Missing);
+        looking.weigh_unused(&dir, &mut files, is_in_doubt)?;
         files.sort_by(|one, other| one.path.cmp(&other.path));
         Ok(StoreInspection { files, refusal })
     }
 }
 
+/// Marks the file that the store is refused for, which may be intact in each of its frames.
+fn blame(files: &mut [FileReport], refusal: &Error) {
+    let mut segments = files.iter().filter(|file| file.kind == StoreFileKind::Segment);
+    let last = segments.next_back().map(|file| file.path.clone());
+    let (path, what) = match refusal {
+        Error::Corrupted { what, location } => (location.file.clone().or(last), *what),
+        Error::RolledBack { what: "log", .. } => (last, "the log ends too early"),
+        Error::Exposed(path) => (Some(path.clone()), "it may be forged"),
+        _ => return,
+    };
+    let is_mild =
+        |file: &FileReport| matches!(file.condition, Condition::Good | Condition::Torn(_));
+    for file in files.iter_mut().filter(|file| Some(&file.path) == path.as_ref() && is_mild(file)) {
+        file.condition = Condition::Corrupted(what);
+    }
+}
+
 struct Looking<'a> {
     fs: &'a dyn Fs,
+    /// The store's name.
+    name: &'a str,
     keys: Option<Keys>,
     each: &'a mut dyn FnMut(&FrameReport<'_>),
     /// Headers of snapshots that the log has, the last of each.
@@ -240,6 +271,9 @@ impl Looking<'_> {
                 },
             };
             self.report(&mut report, offset, entry, condition);
+        }
+        if report.frames == 0 {
+            report.condition = Condition::Corrupted("a segment without frames");
         }
         Ok(report)
     }
@@ -331,18 +365,58 @@ impl Looking<'_> {
         if !names::is_snapshot(&path) {
             return Ok(FileReport::of(path, StoreFileKind::Foreign, Condition::Unused));
         }
-        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        let named = self.headers.iter().find(|(id, _)| name.starts_with(&id.to_string()));
+        let named = self.headers.iter().find(|(id, _)| is_named(&path, **id));
         let condition = match (&self.keys, named) {
-            (Some(keys), Some((_, header))) => {
-                let file = self.fs.at(&path).open_read()?;
-                let reader = open_stream(&keys.streams, Arc::from(file), header.clone());
-                Condition::of(Some(reader.and_then(|mut reader| reader.verify())))
-            }
+            (Some(keys), Some((_, header))) => self.snapshot(&keys.streams, &path, header)?,
             (None, _) => Condition::Unopened,
             (Some(_), None) => Condition::Unused,
         };
         Ok(FileReport::of(path, StoreFileKind::Snapshot, condition))
+    }
+
+    fn snapshot(
+        &self,
+        streams: &Streams,
+        path: &Path,
+        header: &SnapshotHeader,
+    ) -> Result<Condition> {
+        let file = Arc::from(self.fs.at(path).open_read()?);
+        let reader = open_stream(streams, file, header.clone());
+        let opened = reader.and_then(|mut reader| reader.verify()).and_then(|()| {
+            let is_marked = is_marked(self.fs, path, self.name, true)?;
+            is_marked.then_some(()).ok_or_else(|| Error::corrupted("an altered marker"))
+        });
+        Ok(Condition::of(Some(opened)))
+    }
+
+    /// Checks the copy of the snapshot's header, and with it a snapshot that the log does not name. A log that
+    /// `is_in_doubt` cannot show that any file is unused.
+    fn weigh_unused(&self, dir: &Path, files: &mut [FileReport], is_in_doubt: bool) -> Result<()> {
+        let path = dir.join(names::HEADER);
+        let copy = self.keys.as_ref().map(|keys| {
+            let bytes = fs::read(self.fs, &path, STREAM_HEADER_LEN)?.into_boxed_slice();
+            let header: SnapshotHeader =
+                bytes.try_into().map_err(|_| Error::corrupted("the header is too short"))?;
+            Ok((keys.streams.id_of(STREAM, &header)?, header, &keys.streams))
+        });
+        let (copy, mut fault) = match copy.transpose() {
+            Ok(copy) => (copy, None),
+            Err(error) => (None, Some(error)),
+        };
+        for file in files.iter_mut().filter(|file| file.condition == Condition::Unused) {
+            let is_data = file.kind == StoreFileKind::Snapshot || names::is_temp(&file.path);
+            file.condition = match &copy {
+                None if file.path == path && fault.is_some() => {
+                    Condition::of(fault.take().map(Err))
+                }
+                Some((id, header, streams)) if is_data && is_named(&file.path, *id) => {
+                    self.snapshot(streams, &file.path, header)?
+                }
+                _ if is_data && is_in_doubt => Condition::Unopened,
+                _ => continue,
+            };
+        }
+        Ok(())
     }
 
     fn high_water(&mut self, dir: &Path, path: PathBuf) -> Result<FileReport> {
@@ -370,6 +444,11 @@ impl Looking<'_> {
         }
         Ok(report)
     }
+}
+
+/// Returns `true` for the files of the snapshot `id`.
+fn is_named(path: &Path, id: StreamId) -> bool {
+    path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(&id.to_string()))
 }
 
 impl FileReport {

@@ -352,7 +352,7 @@ fn mark(name: &str) -> Vec<u8> {
 }
 
 /// Returns `true` if a file is a snapshot of the log `name`. With `padded`, the zeros after the marker count too.
-fn is_marked(fs: &dyn Fs, path: &Path, name: &str, padded: bool) -> Result<bool> {
+pub(super) fn is_marked(fs: &dyn Fs, path: &Path, name: &str, padded: bool) -> Result<bool> {
     let file = fs.at(path).open_read()?;
     let mut expected = mark(name);
     if padded {

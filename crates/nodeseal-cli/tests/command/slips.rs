@@ -5,6 +5,7 @@ mod backup;
 mod causes;
 #[cfg(target_os = "linux")]
 mod cost;
+mod diagnosis;
 mod duties;
 mod faults;
 mod interrupted;
