@@ -9,8 +9,8 @@ use crate::fs::{self, Fs};
 use crate::key::UnlockKey;
 use crate::length::wide;
 use crate::swarm::finding::{Finding, FindingKind};
-use crate::swarm::inspect::inspect;
-use crate::swarm::layout::{Layout, is_linked, names};
+use crate::swarm::inspect::{ManagerInspection, inspect};
+use crate::swarm::layout::{Layout, UNFINISHED, is_linked, names};
 use crate::swarm::log::Entry;
 use crate::wal::{Record, RecordType, SegmentItem, SegmentReader};
 
@@ -23,7 +23,7 @@ const BLOCK: usize = 64 << 10;
 #[non_exhaustive]
 pub struct Leftover {
     /// The path of the file.
-    #[cfg_attr(feature = "serde", serde(serialize_with = "super::doctor::path_text"))]
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::finding::path_text"))]
     pub path: PathBuf,
     /// Length, in bytes.
     pub size: u64,
@@ -39,24 +39,20 @@ pub(crate) fn leftovers(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Res
     if let Some(error) = found.key_error {
         return Err(error);
     }
-    // Without a log that is in use, what was left behind may be the log.
-    let whole = !found.raft.segments.is_empty() && !found.findings.iter().any(Finding::is_damage);
-    let may_be_missed =
-        (!whole).then_some("the state is incomplete, and this file may hold the missing data");
-    let base = found.raft.snapshots.iter().filter(|one| one.used).filter_map(|one| one.index).max();
-    let segments = found.raft.segments.iter().map(|segment| layout.log().join(&segment.name));
-    let (base, segments): (_, Vec<_>) = (base.unwrap_or(0), segments.collect());
+    let may_be_missed = (!is_whole(&found))
+        .then_some("the state is incomplete, and this file may hold the missing data");
+    let (segments, base) = in_use(&found, &layout);
     let mut left = Vec::new();
     for finding in &found.findings {
         let Some(path) = &finding.location.file else { continue };
         let name = path.file_name().unwrap_or_default();
         let kept = match finding.kind {
             FindingKind::LegacyDirectory => may_be_missed,
-            // It may be complete, and hold the only DEK that opens the log.
-            FindingKind::StaleKeyFile if is_half_written(name) => may_be_missed,
             FindingKind::StaleKeyFile | FindingKind::Leftover => {
-                if is_half_written(name) {
+                if is_scrap(path) {
                     None
+                } else if is_half_written(name) {
+                    may_be_missed
                 } else if path.extension().is_some_and(|end| end == "broken") {
                     match may_be_missed {
                         None if has_more(fs, path, &segments, base)? => {
@@ -86,6 +82,18 @@ pub(crate) fn leftovers(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Res
         }
     }
     Ok(left)
+}
+
+/// Returns `true` if the state lacks nothing. Without a log that is in use, what was left behind may be the log.
+pub(crate) fn is_whole(found: &ManagerInspection) -> bool {
+    !found.raft.segments.is_empty() && !found.findings.iter().any(Finding::is_damage)
+}
+
+/// Returns the log's segments, and the last index in the snapshot that is used.
+pub(crate) fn in_use(found: &ManagerInspection, layout: &Layout) -> (Vec<PathBuf>, u64) {
+    let base = found.raft.snapshots.iter().filter(|one| one.used).filter_map(|one| one.index).max();
+    let segments = found.raft.segments.iter().map(|segment| layout.log().join(&segment.name));
+    (segments.collect(), base.unwrap_or(0))
 }
 
 /// Returns `true` if `aside` is a segment that was set aside, with entries that are neither in `segments` nor in the
@@ -148,6 +156,15 @@ pub(crate) fn half_written(fs: &dyn Fs, layout: &Layout) -> Result<Vec<PathBuf>>
         found.extend(names.iter().filter(|name| is_half_written(name)).map(|name| dir.join(name)));
     }
     Ok(found)
+}
+
+/// Returns `true` for a half-written file that is never needed. A key file may be complete, and hold the only DEK that
+/// opens the log, and a directory may hold the only log.
+pub(crate) fn is_scrap(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default();
+    is_half_written(name)
+        && !name.to_string_lossy().contains(".key")
+        && !UNFINISHED.iter().any(|dir| name == *dir)
 }
 
 fn is_half_written(name: &OsStr) -> bool {

@@ -257,6 +257,7 @@ impl Directory {
     /// | file | removed |
     /// |---|---|
     /// | `.tmp-*.key*`, `swarm-node.key.tmp` | if the state is complete: otherwise it may hold the key that opens the log |
+    /// | all in `wal-v3-encrypted.tmp`, `snap-v3-encrypted.tmp` | if the state is complete: otherwise it may be the only log |
     /// | other `.tmp-*`, `*.tmp` | always: a file that a crash left half-written |
     /// | `*.broken` | if the state is complete and has all its entries: otherwise it may hold what is missing |
     /// | all in `wal-v3`, `snap-v3`, `wal`, `snap` | if the state is complete: otherwise it may not be migrated yet |

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::error::{Error, Result};
 use crate::fs::Fs;
 use crate::key::UnlockKey;
+use crate::swarm::clean::{has_more, in_use, is_scrap, is_whole};
 use crate::swarm::finding::{Finding, FindingKind, Severity};
 use crate::swarm::inspect::{ManagerInspection, inspect_observed};
 use crate::swarm::layout::Layout;
@@ -51,7 +52,8 @@ pub enum Health {
     Good,
     /// Superseded by a later entry or a snapshot. It may still be sealed under a retired key.
     Replaced,
-    /// Unaltered according to its checksum, but no key was available to open it.
+    /// Unaltered according to its checksum, but no key was available to open it. Also a file that was left behind and is
+    /// not opened, but may hold data that the state lacks.
     Sealed,
     /// Left behind by a crash, a repair or an upgrade.
     Leftover,
@@ -78,7 +80,7 @@ pub enum Health {
 #[non_exhaustive]
 pub struct FileDiagnosis {
     /// The path of the file or directory.
-    #[cfg_attr(feature = "serde", serde(serialize_with = "path_text"))]
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::finding::path_text"))]
     pub path: PathBuf,
     /// The kind of file.
     pub kind: FileKind,
@@ -138,7 +140,18 @@ pub(crate) fn doctor(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result
     for finding in &inspection.findings {
         files.add(finding);
     }
-    let files = files.finish();
+    let mut files = files.finish();
+    let is_damaged = !is_whole(&inspection);
+    let (segments, base) = in_use(&inspection, &Layout::new(dir));
+    for file in files.iter_mut().filter(|file| file.status == Health::Leftover) {
+        // A file that cannot be read may have more, too.
+        if is_damaged && !is_scrap(&file.path)
+            || has_more(fs, &file.path, &segments, base).unwrap_or(true)
+        {
+            (file.status, file.verdict) = (Health::Sealed, Health::Sealed);
+            add_text(&mut file.text, "keep it: it may hold data that the state lacks");
+        }
+    }
     Ok(Diagnosis { inspection, files })
 }
 
@@ -368,12 +381,4 @@ const fn status(finding: &Finding) -> Option<Health> {
             return None;
         }
     })
-}
-
-#[cfg(feature = "serde")]
-pub(crate) fn path_text<S: serde::Serializer>(
-    path: &Path,
-    serializer: S,
-) -> Result<S::Ok, S::Error> {
-    serializer.collect_str(&path.display())
 }

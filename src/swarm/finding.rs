@@ -316,3 +316,11 @@ fn location<S: serde::Serializer>(
     fields.serialize_field("index", &location.index)?;
     fields.end()
 }
+
+#[cfg(feature = "serde")]
+pub(crate) fn path_text<S: serde::Serializer>(
+    path: &std::path::Path,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(&path.display())
+}

@@ -12,7 +12,7 @@ use crate::wal;
 /// The directories of older formats, whose content is not sealed.
 pub(super) const LEGACY: [&str; 4] = ["wal-v3", "snap-v3", "wal", "snap"];
 /// Directories in which a conversion was being made.
-const UNFINISHED: [&str; 2] = ["wal-v3-encrypted.tmp", "snap-v3-encrypted.tmp"];
+pub(super) const UNFINISHED: [&str; 2] = ["wal-v3-encrypted.tmp", "snap-v3-encrypted.tmp"];
 
 /// The kind of a directory.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -102,3 +102,55 @@ fn an_inspection_fails_if_both_copies_of_the_snapshot_are_damaged() {
     assert_eq!(place.code(&format!("secret ls {KEY}")), 4);
     assert_eq!(place.inspected(".snap"), ("corrupted".to_owned(), 4));
 }
+
+#[test]
+fn a_managers_last_copy_of_anything_is_no_leftover() {
+    for (file, aside) in [
+        ("$(ls raft/snap*/*.snap)", "$1.broken"),
+        ("$(ls raft/wal*/*.wal)", "$1.broken"),
+        ("certificates/swarm-node.key", "certificates/.tmp-swarm-node.key7"),
+        ("certificates/swarm-node.crt", "certificates/.swarm-node.crt"),
+    ] {
+        let place = Place::open();
+        let capture = crate::renewed(nodeseal_testkit::capture::Capture::unpack("2-snapshots"));
+        place.write("key", crate::on_capture::key_text(&capture).as_bytes());
+        let (dir, doctor) = (capture.dir(), format!("swarm doctor --state-dir swarm {KEY}"));
+        let leftovers = || {
+            let files = place.statuses(&doctor, "").0;
+            files.iter().filter(|status| *status == "leftover").count()
+        };
+        place.shell(&format!("cp -a '{}' swarm", dir.display()));
+        let before = leftovers();
+        place.shell(&format!("cd swarm; set -- {file}; cp $1 {aside}"));
+        assert_eq!(leftovers(), before + 1, "{file}");
+        place.shell(&format!("cd swarm; rm {file}"));
+        assert!(leftovers() <= before, "{file}");
+    }
+}
+
+#[test]
+fn a_log_in_an_older_format_is_a_leftover_only_beside_a_current_one() {
+    let (place, capture) =
+        (Place::open(), nodeseal_testkit::capture::Capture::unpack("2-snapshots"));
+    let status = || place.statuses("swarm doctor --state-dir swarm", "/wal-v3").0;
+    place.shell(&format!("cp -a '{}' swarm", capture.dir().display()));
+    place.shell("cd swarm/raft; cp -a wal-v3-encrypted wal-v3");
+    assert_eq!(status(), ["leftover"]);
+    place.shell("cd swarm/raft; rm -r wal-v3-encrypted; mv snap-v3-encrypted snap-v3");
+    assert_eq!(status(), ["sealed"]);
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
+fn a_managers_only_log_is_not_cleaned_away() {
+    let place = Place::open();
+    let _manager = place.manager();
+    let (log, state) =
+        ("swarm/raft/wal-v3-encrypted", "--state-dir swarm --unlock-key-file swarm.key");
+    let kept = |how: &str| {
+        place.shell(&format!("rm -rf {log}.tmp; {how} {log} {log}.tmp"));
+        place.run(&format!("swarm clean --remove {state}"));
+        place.files(&format!("{log}.tmp"), ".wal").len()
+    };
+    assert_eq!(["cp -a", "mv"].map(kept), [0, 1]);
+}
