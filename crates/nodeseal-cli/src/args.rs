@@ -103,7 +103,7 @@ pub(crate) enum Command {
     },
     /// Writes manual pages, one for each command.
     Man {
-        /// The directory, which is created if it is missing.
+        /// The directory, which is created if it is missing. Pages of the same names are replaced for good.
         dir: PathBuf,
     },
 }
@@ -210,7 +210,7 @@ pub(crate) enum Swarm {
         #[arg(long)]
         json: bool,
     },
-    /// Removes files left behind by crashes, repairs and upgrades. Stop dockerd first.
+    /// Removes files left behind by crashes, repairs and upgrades, for good. Stop dockerd first.
     #[command(group = clap::ArgGroup::new("do").required(true).args(["dry_run", "remove"]))]
     Clean {
         #[command(flatten)]
@@ -352,6 +352,8 @@ pub(crate) enum Swarm {
     /// Repairs a torn write at the end of the log, `docker-state.json` and `state.json`, and a missing or expired
     /// certificate. Also removes half-written files and finishes an interrupted change. If part of the log is lost, use
     /// `salvage` instead.
+    ///
+    /// It may replace the log, the snapshots and the certificates for good, so copy the directory first.
     Repair {
         #[command(flatten)]
         of: Changing,
@@ -359,6 +361,8 @@ pub(crate) enum Swarm {
     /// Renews the node's certificate with the cluster's own CA.
     ///
     /// Once a manager's certificate has expired, dockerd neither starts the manager nor renews the certificate.
+    ///
+    /// It replaces the node's certificate for good, and also the CA's if that is not the cluster's.
     RenewCertificate {
         #[command(flatten)]
         of: Changing,
@@ -366,6 +370,8 @@ pub(crate) enum Swarm {
     /// Makes this node the only manager of a cluster that has permanently lost its quorum.
     ///
     /// The other managers are removed for good: never start them alongside it again.
+    ///
+    /// It replaces the log and the snapshots for good, so copy the directory first.
     ForceNewCluster {
         #[command(flatten)]
         of: Changing,

@@ -13,7 +13,9 @@ use crate::new_key::{Destination, RECEIVER_HELP};
 pub(crate) enum UnlockKey {
     /// Generates a new unlock key. Both the old and the new key open the store until you confirm the new one.
     ///
-    /// If an unlock method opens the store, the new key replaces one that is pending.
+    /// If an unlock method opens the store, the new key replaces one that is pending, for good.
+    ///
+    /// With --leaked, the old key, a pending key and all unlock methods are removed for good.
     Rotate {
         #[command(flatten)]
         to: Destination,
@@ -52,6 +54,8 @@ pub(crate) struct Lock {
 #[derive(Subcommand)]
 pub(crate) enum PayloadKey {
     /// Re-seals all payloads under a new key.
+    ///
+    /// The new key replaces the old one for good. Earlier backups still open.
     Rotate {
         /// Declares the old key leaked.
         #[arg(long)]
@@ -130,6 +134,8 @@ pub(crate) enum Leaked {
 #[derive(Subcommand)]
 pub(crate) enum Plan {
     /// Reports what a leak exposes and the steps that contain it. Exits with code 4 if the evidence is incomplete.
+    ///
+    /// With --do, it replaces the leaked keys for good, and may remove the recovery key and all unlock methods.
     Leak {
         /// The thing that leaked.
         #[arg(long)]

@@ -23,7 +23,7 @@ pub(crate) enum Service {
     ///
     /// Running tasks keep their secrets, unless a policy no longer allows them for the service's labels.
     ///
-    /// Each update replaces what --rollback returns to. One without options only discards that.
+    /// Each update replaces what --rollback returns to, for good. One without options only discards that.
     Update {
         /// The service's name, ID or ID prefix.
         service: String,

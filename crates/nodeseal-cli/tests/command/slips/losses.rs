@@ -75,3 +75,22 @@ fn a_change_of_a_manager_reports_what_it_voids() {
     });
     assert_eq!(added, [1, 2, 2]);
 }
+
+#[test]
+fn the_help_of_a_command_that_takes_something_away_says_so() {
+    let place = Place::open();
+    let swarm = "rotate-unlock-key rotate-dek lock autolock-off finish-rotation repair \
+                 force-new-cluster renew-certificate clean";
+    let swarm = swarm.split(' ').map(|name| format!("swarm {name}"));
+    let others = "backup,remove-lock,unlock-key rotate,unlock-key confirm,unlock-key withdraw,\
+                  unlock-method rm,payload-key rotate,recovery enroll,recovery drop,plan leak,\
+                  secret rm,secret prune,service rm,service update,task stop,node rm,audit restart,\
+                  store repair";
+    let mut silent: Vec<_> = swarm.chain(others.split(',').map(str::to_owned)).collect();
+    silent.retain(|name| !place.ok(&format!("{name} --help")).contains("for good"));
+    assert_eq!(silent, [""; 0]);
+    for name in ["repair", "force-new-cluster"] {
+        let help = place.ok(&format!("swarm {name} --help")).replace('\n', " ");
+        assert!(help.split('.').any(|it| it.contains(" log") && it.contains("for good")), "{name}");
+    }
+}
