@@ -32,8 +32,8 @@ const COMPARED: usize = 128;
 ///
 /// A key has at most 2 KiB, and a sealed value 24 KiB less than a request.
 ///
-/// A request that reaches no member is repeated, and so is a read whose member or connection fails: up to 32 attempts,
-/// which begin within about five seconds. A write that may have arrived is never repeated. It fails, and may or may not
+/// A request that reaches no member or a learner is repeated, and so is a read whose member or connection fails: up to 32
+/// attempts, which begin within about five seconds. A write that may have arrived is never repeated. It fails, and may or may not
 /// have been applied.
 #[derive(Clone)]
 pub struct Etcd {

@@ -34,6 +34,21 @@ impl EtcdCluster {
         cluster
     }
 
+    /// Adds a member that does not vote, as when one is replaced. It is the last endpoint.
+    pub fn add_learner(&mut self) {
+        let [url, peer] = [(); 2].map(|()| format!("http://127.0.0.1:{}", free_port()));
+        let (log, member) = (self.directory.path().join("log"), self.peers.len());
+        let add = ["member", "add", &format!("m{member}"), "--learner", "--peer-urls", &peer];
+        // etcd refuses this for some seconds after its start.
+        wait_until(&log, || run(self.client().args(add)));
+        self.endpoints.push(url.clone());
+        self.peers.push(peer);
+        let mut command = self.member(member);
+        self.processes.push(Some(spawn(command.arg("--initial-cluster-state=existing"), &log)));
+        let read = ["--endpoints", &url, "get", "--consistency=s", "a"];
+        wait_until(&log, || run(self.command("etcdctl").args(read)));
+    }
+
     /// Runs `etcdctl` against this cluster, in its directory, and returns the output.
     pub fn etcdctl(&self, args: &[&str]) -> String {
         run(self.client().args(args)).unwrap()
@@ -114,12 +129,17 @@ impl EtcdCluster {
     pub fn resume(&mut self) {
         let log = self.directory.path().join("log");
         for member in 0..self.peers.len() {
-            let (mut command, url) = (self.command("etcd"), &self.endpoints[member]);
-            command.args(self.identity(member)).args(["--listen-peer-urls", &self.peers[member]]);
-            command.args(["--listen-client-urls", url, "--advertise-client-urls", url]);
+            let mut command = self.member(member);
             self.processes[member].get_or_insert_with(|| spawn(&mut command, &log));
         }
         wait_until(&log, || run(self.client().args(["endpoint", "health"])));
+    }
+
+    fn member(&self, member: usize) -> Command {
+        let (mut command, url) = (self.command("etcd"), &self.endpoints[member]);
+        command.args(self.identity(member)).args(["--listen-peer-urls", &self.peers[member]]);
+        command.args(["--listen-client-urls", url, "--advertise-client-urls", url]);
+        command
     }
 
     fn identity(&self, member: usize) -> [String; 4] {

@@ -75,6 +75,13 @@ async fn no_call_fails_while_one_member_of_three_stays_down() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn no_call_fails_while_a_member_is_a_learner() {
+    let mut cluster = EtcdCluster::start(3);
+    cluster.add_learner();
+    assert_all_calls_work(&connect(&cluster.endpoints).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn calls_fail_while_all_members_are_down_and_then_work_again() {
     let mut cluster = EtcdCluster::start(3);
     let db = connect(&cluster.endpoints).await;
