@@ -40,7 +40,8 @@ pub(super) fn duty(duty: &Duty) -> String {
         }
         Duty::ReplaceRecoveryKey => {
             "the recovery key was exposed, too, and still opens the store: run `recovery drop` now, \
-             or replace it with `recovery new`, `recovery card` and `recovery enroll`"
+             after which the store has no recovery key, or replace it with `recovery new`, \
+             `recovery card` and `recovery enroll`"
         }
         Duty::DeclareLeak => "the unlock key has leaked: run `unlock-key rotate --leaked --to FILE`",
         Duty::BeginIncarnation => {
