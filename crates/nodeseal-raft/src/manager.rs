@@ -237,12 +237,15 @@ impl<E: Consensus> Manager<E> {
         for pauses in 0..COMPACTION_PAUSES + snapshot_pauses {
             let wanted = self.replica.on_store(|replica, store| {
                 let covered = store.snapshot_at().map_or(0, |at| at.index);
-                Ok(replica.wants_snapshot(store).then(|| (covered, store.state().purged.index)))
+                let suffices = replica.replaced_keys_end(store).is_some_and(|end| end <= covered);
+                let state = (covered, suffices, store.state().purged.index);
+                Ok(replica.wants_snapshot(store).then_some(state))
             });
-            let Some((covered, purged)) = wanted.await? else { break };
+            let Some((covered, suffices, purged)) = wanted.await? else { break };
             // Also if another key was replaced meanwhile.
             if purged >= index {
-                index = self.replica.view().applied();
+                // A snapshot that takes longer than one call would never cover the latest command.
+                index = if suffices { covered } else { self.replica.view().applied() };
             }
             self.engine.compact(index).await?;
             if self.replica.puts_off_snapshots()

@@ -128,15 +128,15 @@ impl<L> Replica<L> {
     /// It is also `true` while one log entry of the only manager is the last copy of the key of stored payloads.
     #[must_use]
     pub fn wants_snapshot(&self, store: &Store) -> bool {
-        self.keeps_replaced_keys(store) || self.payloads_are_at_risk(store)
+        self.replaced_keys_end(store).is_some() || self.payloads_are_at_risk(store)
     }
 
-    /// Returns the first condition of [`Replica::wants_snapshot`]. It is public for `nodeseal-raft`.
+    /// Returns the index up to which the log in `store` must still be purged, so that it holds no replaced key. It is public for `nodeseal-raft`.
     #[doc(hidden)]
     #[must_use]
-    pub fn keeps_replaced_keys(&self, store: &Store) -> bool {
+    pub fn replaced_keys_end(&self, store: &Store) -> Option<u64> {
         let retired = self.cluster().notes.retired;
-        store.state().purged.index < retired
+        (store.state().purged.index < retired).then_some(retired)
     }
 
     /// Returns `true` if one bad bit in the log could cost every payload. A snapshot has a spare.

@@ -101,7 +101,7 @@ impl<E: Consensus> Manager<E> {
         // In this order, so that a report which arrives in between is judged by one of the two.
         let members = Members::of(&self.engine, &self.replica)?;
         let found = self.replica.on_store(|replica, store| {
-            Ok((replica.duties(store), replica.keeps_replaced_keys(store)))
+            Ok((replica.duties(store), replica.replaced_keys_end(store).is_some()))
         });
         let (mut duties, is_unpurged) = found.await?;
         members.add_to(&mut duties)?;

@@ -55,6 +55,8 @@ pub struct Rows {
     pub batches: Arc<AtomicUsize>,
     /// No snapshot is finished while it is set.
     pub holds_saves: Arc<AtomicBool>,
+    /// Each snapshot takes longer than a round of the maintenance waits for it.
+    pub saves_slowly: Arc<AtomicBool>,
 }
 
 impl Rows {
@@ -119,6 +121,9 @@ impl Application for Rows {
 
     /// Like many programs, this loses the kind of an error, and the error of its last write.
     fn save((rows, this): Self::Snapshot, to: &mut dyn Write) -> io::Result<()> {
+        if this.saves_slowly.load(Ordering::SeqCst) {
+            std::thread::sleep(std::time::Duration::from_secs(6));
+        }
         while this.holds_saves.load(Ordering::SeqCst) {
             std::thread::sleep(std::time::Duration::from_millis(10));
         }

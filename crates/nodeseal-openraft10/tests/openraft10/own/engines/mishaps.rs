@@ -34,6 +34,22 @@ macro_rules! mishaps {
         }
 
         #[tokio::test(flavor = "multi_thread")]
+        #[ignore = "slow: it waits for a snapshot"]
+        async fn the_purge_does_not_chase_the_commands_that_arrive_during_a_slow_snapshot() {
+            let group = Group::made(1);
+            let (manager, rows) = group.found().await;
+            rows.saves_slowly.store(true, SeqCst);
+            change_unlock_key(&manager, &UnlockKey::generate().unwrap()).await;
+            until(async || {
+                tokio::time::sleep(Duration::from_millis(200)).await;
+                let request = Request::put_node("w1".parse().unwrap(), BTreeMap::new(), None);
+                manager.propose("alice", request).await.unwrap();
+                manager.duties().await.unwrap().is_empty()
+            })
+            .await;
+        }
+
+        #[tokio::test(flavor = "multi_thread")]
         async fn a_key_command_that_does_not_decode_is_named_and_the_application_can_take_it() {
             // The first byte is the version of the format.
             for version in [1, 200] {
