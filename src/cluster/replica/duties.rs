@@ -76,9 +76,10 @@ impl fmt::Display for Duty {
                 &[],
             ),
             Self::Maintain => ("run this manager's maintenance", &[]),
-            Self::AwaitManagers(nodes) => {
-                ("start these managers and see to their duties, or remove them:", nodes)
-            }
+            Self::AwaitManagers(nodes) => (
+                "see to the duties of these managers, and start or remove any that are down:",
+                nodes,
+            ),
             Self::ChangeUnlockKey => ("change the unlock key once more", &[]),
             Self::Replace(Exposed::Attachment(name)) => {
                 return write!(

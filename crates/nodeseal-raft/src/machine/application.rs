@@ -90,7 +90,8 @@ pub trait Application: Send + 'static {
     /// Once such a command is committed, it stops every node at every start. If a later release of nodeseal wrote it, run
     /// that release. Otherwise a program has passed it to the engine unchecked, and you can get past it:
     ///
-    /// 1. Close the route by which it came. Then read its bytes on a stopped node, as below.
+    /// 1. Close the route by which it came. Then read its bytes on a stopped node, as below, with the crate
+    ///    `nodeseal-raft`.
     /// 2. Build your program so that this method returns `None` for **exactly those bytes**, and [`Application::apply`]
     ///    answers that command without changing anything. Start every node with that build. A node that ignored every
     ///    command which it cannot decode would diverge from one that runs a later release.
