@@ -94,23 +94,6 @@ macro_rules! mishaps {
             }
         }
 
-        /// Returns a group whose learner has started from a copy of its directory that lacks 20 rows.
-        async fn put_back() -> Group {
-            let mut group = Group::made(2);
-            let ((leader, _), (learner, _)) = (group.found().await, group.connect(2).await);
-            leader.raft().add_learner(2, raft::BasicNode::default(), true).await.unwrap();
-            let copy = group.disks[1].after_kill();
-            write_kib(&[leader], 20, 1).await;
-            learner.sync().await.unwrap();
-            // The leader has then heard that the rows have arrived.
-            learner.sync().await.unwrap();
-            drop(learner);
-            group.stop(2).await;
-            group.dirs[1] = describe(2, &copy, &group.sender);
-            group.connect(2).await;
-            group
-        }
-
         fn maintenance_alert(group: &Group, seconds: u64) -> io::Error {
             match group.alerts.recv_timeout(Duration::from_secs(seconds)) {
                 Ok(Alert::Maintenance(error)) => error,
@@ -120,12 +103,19 @@ macro_rules! mishaps {
 
         #[tokio::test(flavor = "multi_thread")]
         #[ignore = "slow: the alerts come after three minutes"]
-        async fn the_alerts_of_a_cut_off_and_a_put_back_follower_name_the_leader() {
-            let cut_off = Group::made(2);
-            cut_off.network.2.refuses_forwards.store(true, SeqCst);
-            let ((leader, _), _learner) = (cut_off.found().await, cut_off.connect(2).await);
-            leader.raft().add_learner(2, raft::BasicNode::default(), true).await.unwrap();
-            let groups = [cut_off, put_back().await];
+        async fn the_alerts_name_a_leader_that_is_cut_off_in_either_direction() {
+            let groups = [Group::made(2), Group::made(2)];
+            let mut learners = Vec::new();
+            for group in &groups {
+                let ((leader, _), (learner, _)) = (group.found().await, group.connect(2).await);
+                leader.raft().add_learner(2, raft::BasicNode::default(), true).await.unwrap();
+                learner.sync().await.unwrap();
+                learners.push(learner);
+            }
+            groups[0].network.2.refuses_forwards.store(true, SeqCst);
+            groups[1].network.0.lock().unwrap().remove(&2);
+            // This begins a round of the maintenance.
+            learners.iter().for_each(|it| _ = it.keyring().rotate_dek(Reason::Requested).unwrap());
             let texts = groups.each_ref().map(|group| maintenance_alert(group, 400).to_string());
             assert!(texts[0] != texts[1] && texts.iter().all(|it| it.contains(" 1 ")), "{texts:?}");
         }

@@ -11,6 +11,7 @@ macro_rules! node_dir {
 
             use super::*;
 
+            #[allow(dead_code, reason = "only the tests of one version put a disk back")]
             struct Group {
                 network: Network,
                 disks: Vec<SimFs>,

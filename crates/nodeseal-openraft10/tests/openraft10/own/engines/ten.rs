@@ -18,6 +18,23 @@ type Manager = adapter::Manager<Types, Network, WithKeys<Types, Rows>>;
 engine!();
 restarts!();
 node_dir! {
+    /// Returns a group whose learner has started from a copy of its directory that lacks 20 rows.
+    async fn put_back() -> Group {
+        let mut group = Group::made(2);
+        let ((leader, _), (learner, _)) = (group.found().await, group.connect(2).await);
+        leader.raft().add_learner(2, raft::BasicNode::default(), true).await.unwrap();
+        let copy = group.disks[1].after_kill();
+        write_kib(&[leader], 20, 1).await;
+        learner.sync().await.unwrap();
+        // The leader has then heard that the rows have arrived.
+        learner.sync().await.unwrap();
+        drop(learner);
+        group.stop(2).await;
+        group.dirs[1] = describe(2, &copy, &group.sender);
+        group.connect(2).await;
+        group
+    }
+
     #[tokio::test(flavor = "multi_thread")]
     async fn a_follower_that_was_put_back_soon_alerts_and_the_leader_does_not_spin() {
         let group = put_back().await;
