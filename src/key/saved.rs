@@ -195,7 +195,7 @@ impl RecoveryCard {
 
 /// The key in a file that may hold either kind. `Way::read_saved` and the command share it.
 #[doc(hidden)]
-#[derive(Debug)]
+#[expect(missing_debug_implementations, reason = "a derived one would count as public API")]
 pub enum SavedKey {
     Unlock(UnlockKey),
     Recovery(RecoveryKey),
@@ -203,6 +203,7 @@ pub enum SavedKey {
     Both(UnlockKey),
 }
 
+#[doc(hidden)]
 impl SavedKey {
     /// Looks for both kinds before it undoes escapes, so that an escaped key never competes with a plain one.
     ///
