@@ -47,3 +47,7 @@ mod leak {}
 #[cfg(doctest)]
 #[doc = include_str!("src/life/restore.md")]
 mod restore {}
+
+#[cfg(doctest)]
+#[doc = include_str!("src/operate/monitoring.md")]
+mod monitoring {}

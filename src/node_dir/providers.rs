@@ -1,15 +1,21 @@
 //! Enrolling a node's providers, and checking that they would unlock it.
 
+use std::sync::Arc;
+
 use super::alert::Alert;
 use super::{Named, NodeDir, WITHIN};
 use crate::error::{Error, Misuse, Result};
 use crate::key::SlotId;
-use crate::keyring::{Exposed, Keyring, Slot, WayError, is_stale};
+use crate::keyring::{Exposed, Keyring, Provider, Slot, WayError, is_stale};
+use crate::secret::SecretKey;
 
 const LATER_PHASE: Misuse = Misuse::State(
     "the boot has proceeded since this slot opened, so a new one would not unlock the node: enroll the provider \
      in the next boot, as soon as the node's log has opened",
 );
+
+/// The most retests of one provider that may hang at a time. Each keeps a thread until its call returns.
+const HUNG: usize = 16;
 
 /// Returns the keyring for one step, or `None` once the node has stopped. None is held while a provider is asked.
 pub(super) type Lend<'a> = &'a dyn Fn() -> Option<Keyring>;
@@ -45,18 +51,24 @@ impl NodeDir {
     /// has opened in an earlier phase of this boot and does not now.
     pub fn enroll(&self, keyring: &Keyring, name: &str) -> Result<(), WayError> {
         let unknown = Misuse::State("no provider has this name: add it with NodeDir::provider");
-        let named = self.providers.iter().find(|it| it.name == name).ok_or(Error::from(unknown))?;
+        let found = self.providers.iter().enumerate().find(|(_, it)| it.name == name);
+        let (number, named) = found.ok_or(Error::from(unknown))?;
         self.expect_examined(keyring)?;
         if keyring.provider_blob(name).is_none() {
-            return keyring.add_provider(name, &named.provider, WITHIN);
-        }
-        if named.provider.depends_on_boot()
+            keyring.add_provider(name, &named.provider, WITHIN)?;
+        } else if named.provider.depends_on_boot()
             && keyring.is_proven(name)
             && matches!(keyring.drill(named.way()), Err(WayError::Changed(_)))
         {
             return Err(Error::from(LATER_PHASE).into());
+        } else {
+            keyring.renew_provider(name, &named.provider, WITHIN)?;
         }
-        keyring.renew_provider(name, &named.provider, WITHIN)
+        self.note_test(number, None);
+        // Or the problem of a missing or exposed slot would last until the next look.
+        let keys = keyring.status();
+        self.note(|record| record.look.iter_mut().for_each(|look| look.keys = keys.clone()));
+        Ok(())
     }
 
     /// Tests now that each provider would unlock the node, and renews the slots that pass. A renewal follows a rotation
@@ -90,10 +102,32 @@ impl NodeDir {
         renews: bool,
         lend: Lend<'_>,
     ) -> bool {
-        let selected = self.providers.iter().filter(|it| which(it.provider.depends_on_boot()));
-        let alerts = selected.filter_map(|named| self.check_one(named, renews, lend));
+        let all = self.providers.iter().enumerate();
+        let selected = all.filter(|(_, it)| which(it.provider.depends_on_boot()));
+        let alerts = selected.filter_map(|(number, it)| self.test(number, it, renews, lend));
+        alerts.map(|alert| self.alert(alert)).count() == 0
+    }
+
+    /// Drills the providers that are out of reach, or only the daily check would end their problem. One that has refused
+    /// is not asked again, because that could lock a token. Each call that hangs keeps a clone of its part of `all`.
+    pub(super) fn retest(&self, all: &[Arc<Named>], lend: Lend<'_>) {
+        for (number, named) in all.iter().enumerate() {
+            let last = self.record().tests.get(&self.test_key(number)).map(|it| it.is_out_of_reach);
+            let may_ask = !named.provider.depends_on_boot() && Arc::strong_count(named) <= HUNG;
+            if last == Some(true) && may_ask {
+                let counted = Named { name: named.name.clone(), provider: named.clone() };
+                drop(self.test(number, &counted, false, lend));
+            }
+        }
+    }
+
+    /// Checks a provider, and records the result.
+    fn test(&self, number: usize, named: &Named, renews: bool, lend: Lend<'_>) -> Option<Alert> {
+        let alert = self.check_one(named, renews, lend);
         // A node that has stopped meanwhile needs no alert.
-        alerts.filter(|_| lend().is_some()).map(|alert| self.alert(alert)).count() == 0
+        drop(lend()?);
+        self.note_test(number, alert.as_ref());
+        alert
     }
 
     fn check_one(&self, named: &Named, renews: bool, lend: Lend<'_>) -> Option<Alert> {
@@ -145,5 +179,16 @@ impl NodeDir {
             );
         }
         Ok(())
+    }
+}
+
+/// For retests, which ask no provider that depends on the boot.
+impl Provider for Named {
+    fn wrap(&self, context: &[u8], secret: &SecretKey) -> Result<Vec<u8>, WayError> {
+        self.provider.wrap(context, secret)
+    }
+
+    fn unwrap(&self, context: &[u8], blob: &[u8]) -> Result<SecretKey, WayError> {
+        self.provider.unwrap(context, blob)
     }
 }

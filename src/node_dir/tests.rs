@@ -2,7 +2,9 @@
 
 mod age;
 mod files;
+mod health;
 mod making;
+mod metrics;
 mod providers;
 mod starts;
 
@@ -201,4 +203,11 @@ fn deks(keyring: &Keyring) -> Vec<DekId> {
 fn leak(keyring: &Keyring) {
     let record = keyring.lock_record().with_key(&key(2)).unwrap().with_leak();
     let _ = keyring.reconcile(&record).unwrap();
+}
+
+/// Returns the value of the sample that has this name, and this value of its label if there is one.
+fn value(dir: &NodeDir, name: &str, label: &str) -> Option<f64> {
+    let health = dir.health();
+    let mut named = health.samples().filter(|it| it.0.strip_prefix("nodeseal_") == Some(name));
+    named.find(|(_, labels, _)| labels.first().map_or("", |it| it.1) == label).map(|it| it.2)
 }

@@ -61,20 +61,28 @@ impl NodeDir {
         loop {
             let Some(file) = self.locked_file()? else { return Ok(self.unlock_with(None)?) };
             let mut failed = Vec::new();
-            for (named, reported) in self.providers.iter().zip(&mut reported) {
+            for (number, (named, reported)) in self.providers.iter().zip(&mut reported).enumerate()
+            {
                 let error = match named.way().ask_for(&file) {
                     Ok(answer) => match self.unlock_with(Some(&answer)) {
                         Err(Error::WrongKey) => WayError::Wrong,
-                        unlocked => return Ok(unlocked?),
+                        unlocked => {
+                            return Ok(unlocked.inspect(|_| self.note_answer(number, None))?);
+                        }
                     },
                     Err(WayError::NoSlot) => continue,
                     Err(error) => error,
                 };
+                let alert = Alert::Waiting { provider: named.name.clone(), error: copy_of(&error) };
+                self.note_answer(number, Some(&alert));
                 failed.push((named, reported, error));
             }
             let Some(last) = failed.last().map(|(.., error)| copy_of(error)) else {
-                for provider in self.providers.iter().map(|named| named.name.clone()) {
-                    self.alert(Alert::Drill { provider, error: WayError::NoSlot });
+                for (number, named) in self.providers.iter().enumerate() {
+                    let alert =
+                        Alert::Drill { provider: named.name.clone(), error: WayError::NoSlot };
+                    self.note_answer(number, Some(&alert));
+                    self.alert(alert);
                 }
                 return Err(WayError::NoSlot);
             };
@@ -95,6 +103,7 @@ impl NodeDir {
 
     /// Returns the key file if it is locked. No lock is held while a provider or an operator is asked.
     fn locked_file(&self) -> Result<Option<KeyFile>> {
+        self.note_starting();
         Ok(match Keyring::open_read_only(self.at(KEYS), &self.me, self.policy)? {
             Opened::Locked(locked) => Some(locked.into_file()),
             Opened::Unlocked(_) => None,

@@ -1,9 +1,12 @@
 //! A store's activity counters.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use crate::error::{Error, ErrorKind};
+use crate::fs::is_full;
 use crate::key::DekId;
 use crate::length::wide;
 use crate::seal::Log;
@@ -53,16 +56,31 @@ pub struct DekStats {
 
 /// The counters for [`StoreStats`], locked once per batch.
 #[derive(Debug, Default)]
-pub(super) struct Counters(Mutex<StoreStats>);
+pub(super) struct Counters {
+    stats: Mutex<StoreStats>,
+    pub(super) sync_nanos: AtomicU64,
+    /// The disk counts as full until this many changes are written.
+    pub(super) full_until: AtomicU64,
+}
 
 impl Counters {
     pub(super) fn add(&self) -> MutexGuard<'_, StoreStats> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.stats.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Counts a failure.
     pub(super) fn failed(&self, error: &Error) {
-        *self.add().failures.entry(error.kind()).or_default() += 1;
+        let mut stats = self.add();
+        *stats.failures.entry(error.kind()).or_default() += 1;
+        if matches!(error, Error::Io { source, .. } if is_full(source)) {
+            self.full_until.store(stats.changes + 1, Relaxed);
+        }
+    }
+
+    /// Counts a sync of the log.
+    pub(super) fn synced(&self, took: Duration) {
+        self.sync_nanos.fetch_add(took.as_nanos().try_into().unwrap_or(0), Relaxed);
+        self.add().fsyncs += 1;
     }
 
     /// Counts records that were opened.

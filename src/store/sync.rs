@@ -6,6 +6,7 @@
 
 use std::path::Path;
 use std::sync::{Arc, PoisonError};
+use std::time::Instant;
 
 use super::Inner;
 use super::change::Change;
@@ -137,10 +138,11 @@ impl Inner {
         (file, id, path): (&dyn File, Option<FileId>, &Path),
         sequence: u64,
     ) -> Result<()> {
+        let begun = Instant::now();
         file.at(path).sync_data()?;
         synced.named.check(&*self.fs, id, path)?;
         synced.in_flight.drain(..).for_each(InFlight::durable);
-        self.stats.add().fsyncs += 1;
+        self.stats.synced(begun.elapsed());
         self.note_durable(synced, sequence)
     }
 

@@ -22,7 +22,7 @@ mod debug;
 mod declaration;
 mod entry_zero;
 mod exposed;
-mod faulty;
+pub(crate) mod faulty;
 mod fence;
 mod findings;
 mod full_disk;

@@ -15,6 +15,16 @@ pub(crate) struct Watch {
     closed: Receiver<()>,
 }
 
+/// Tells any thread whether the caller still has a handle of a store.
+#[derive(Clone)]
+pub(crate) struct Handles(Option<Weak<[Sender<()>]>>);
+
+impl Handles {
+    pub(crate) fn are_held(&self) -> bool {
+        self.0.as_ref().is_some_and(|it| it.strong_count() > 0)
+    }
+}
+
 impl Store {
     pub(super) const fn of(inner: Arc<Inner>) -> Self {
         Self { inner, watchers: None }
@@ -32,6 +42,11 @@ impl Store {
         });
         self.watchers = Some(senders.into());
         watches
+    }
+
+    /// Returns the handles with which the [watches](Store::watches) end.
+    pub(crate) fn handles(&self) -> Handles {
+        Handles(self.watchers.as_ref().map(Arc::downgrade))
     }
 }
 

@@ -20,6 +20,8 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use nodeseal::Keyring;
 use nodeseal::cluster::{Outcome, Request, Unopened};
 
+#[doc(hidden)]
+pub use consensus::silence_limit;
 pub use consensus::{Consensus, Written};
 pub use error::ManagerError;
 use members::Members;

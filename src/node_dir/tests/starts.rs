@@ -161,7 +161,7 @@ fn the_timers_end_with_the_last_handle() {
     let machine = Machine::empty().made();
     let dir = machine.dir();
     let clone = start(&dir, None).unwrap().clone();
-    assert_eq!(Arc::strong_count(&dir.on_alert), 3);
+    assert_eq!(Arc::strong_count(&dir.on_alert), 4);
     drop(clone);
     until(|| Arc::strong_count(&dir.on_alert) == 1);
 }

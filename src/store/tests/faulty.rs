@@ -14,14 +14,14 @@ type Rule = Arc<dyn Fn(&str, &str) -> Option<io::ErrorKind> + Send + Sync>;
 
 /// A [`SimFs`] behind a rule and a size limit.
 #[derive(Clone)]
-pub(super) struct Faulty {
+pub(crate) struct Faulty {
     pub(super) disk: SimFs,
     rule: Arc<Mutex<Option<Rule>>>,
     limit: Arc<Mutex<Option<u64>>>,
 }
 
 impl Faulty {
-    pub(super) fn new(disk: &SimFs) -> Self {
+    pub(crate) fn new(disk: &SimFs) -> Self {
         Self { disk: disk.clone(), rule: Arc::default(), limit: Arc::default() }
     }
 
@@ -50,7 +50,7 @@ impl Faulty {
         Store::open(self.place(), &open_keyring(&self.disk)?, options)
     }
 
-    pub(super) fn rule(
+    pub(crate) fn rule(
         &self,
         rule: impl Fn(&str, &str) -> Option<io::ErrorKind> + Send + Sync + 'static,
     ) {
@@ -67,7 +67,7 @@ impl Faulty {
     }
 
     /// Runs `call` before the next `op` on a path that ends with `end`, as another thread might.
-    pub(super) fn before(
+    pub(crate) fn before(
         &self,
         op: &'static str,
         end: &'static str,
@@ -91,11 +91,11 @@ impl Faulty {
     }
 
     /// Leaves no free space but what is freed from now on.
-    pub(super) fn fill_up(&self) {
+    pub(crate) fn fill_up(&self) {
         *self.limit.lock().unwrap() = Some(self.used());
     }
 
-    pub(super) fn make_room(&self) {
+    pub(crate) fn make_room(&self) {
         *self.limit.lock().unwrap() = None;
     }
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use nodeseal_raft::format::{LeaderId, Vote};
 use nodeseal_raft::machine::{ClusterCommand, ClusterOutcome};
-use nodeseal_raft::manager::{Consensus, Written};
+use nodeseal_raft::manager::{Consensus, Written, silence_limit};
 use openraft::error::{ClientWriteError, RaftError};
-use openraft::{AsyncRuntime, Raft, RaftTypeConfig};
+use openraft::{AsyncRuntime, Instant, Raft, RaftTypeConfig};
 
 use super::ClusterTypes;
 use crate::convert;
@@ -79,6 +79,20 @@ impl<C: ClusterTypes, F: Forward<C>> Consensus for Openraft<C, F> {
 
     fn leader(&self) -> Option<String> {
         self.raft.metrics().borrow().current_leader.as_ref().map(ToString::to_string)
+    }
+
+    async fn has_leader(&self, running_for: Duration) -> bool {
+        let voted = self.raft.with_raft_state(|state| state.vote_last_modified()).await;
+        let (metrics, config) = (self.raft.metrics().borrow().clone(), self.raft.config());
+        // A leader that has lost its majority stays the leader, and a learner never gives its leader up.
+        let silence = match metrics.current_leader {
+            None => None,
+            Some(leader) if leader != metrics.id => voted.ok().flatten().map(|at| at.elapsed()),
+            Some(_) => metrics.millis_since_quorum_ack.map(Duration::from_millis),
+        };
+        let beats = config.enable_heartbeat && config.enable_tick;
+        let limit = silence_limit(running_for, beats.then_some(config.election_timeout_max));
+        silence.is_some_and(|silence| silence < limit)
     }
 
     async fn sleep(&self, time: Duration) {

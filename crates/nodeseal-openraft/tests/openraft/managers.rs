@@ -4,6 +4,8 @@
 mod calls;
 #[path = "../../../../tests/adapters/diverged.rs"]
 mod diverged;
+#[path = "../../../../tests/adapters/health.rs"]
+mod health;
 #[path = "../../../../tests/adapters/incident.rs"]
 mod incident;
 #[cfg(feature = "upgrade")]

@@ -98,6 +98,14 @@ impl<E: Consensus> Manager<E> {
     ///
     /// Fails with [`ManagerError::Failed`] if a thread of the store panics.
     pub async fn duties(&self) -> Result<Vec<Duty>, ManagerError> {
+        self.listed_duties(self.running.is_some()).await
+    }
+
+    /// `is_maintained` says that the task from [`Manager::maintenance`] runs.
+    pub(super) async fn listed_duties(
+        &self,
+        is_maintained: bool,
+    ) -> Result<Vec<Duty>, ManagerError> {
         // In this order, so that a report which arrives in between is judged by one of the two.
         let members = Members::of(&self.engine, &self.replica)?;
         let found = self.replica.on_store(|replica, store| {
@@ -106,7 +114,7 @@ impl<E: Consensus> Manager<E> {
         let (mut duties, is_unpurged) = found.await?;
         members.add_to(&mut duties)?;
         // Released programs that call `maintain` themselves may not do so for this duty.
-        if duties.is_empty() && is_unpurged && self.running.is_some() {
+        if duties.is_empty() && is_unpurged && is_maintained {
             duties.push(Duty::Maintain);
         }
         Ok(duties)

@@ -1,7 +1,7 @@
 //! The spawned maintenance over a long time.
 
 use std::io;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -87,6 +87,63 @@ async fn no_leader_or_a_panic_is_an_alert_but_no_flood() {
         let store = nodeseal_testkit::open(Arc::new(SimFs::new()));
         let alerts = alerts(store, Leaderless { panics, ..Leaderless::default() }, 12).await;
         assert!(matches!(alerts[..], [Alert::Maintenance(_)]), "{alerts:?}");
+    }
+}
+
+/// An engine that commits nothing until `is_back`, and then leads like [`Stepped`]. A minute takes 6 ms.
+#[derive(Clone)]
+struct Returning {
+    leader: Stepped,
+    is_back: Arc<AtomicBool>,
+}
+
+impl Consensus for Returning {
+    async fn write(&self, command: ClusterCommand) -> io::Result<Written> {
+        match self.is_back.load(Ordering::SeqCst) {
+            true => self.leader.write(command).await,
+            false => Err(io::ErrorKind::NotConnected.into()),
+        }
+    }
+
+    async fn applied(&self, _: u64) -> io::Result<()> {
+        Ok(())
+    }
+
+    async fn leads(&self) -> io::Result<bool> {
+        Ok(true)
+    }
+
+    async fn compact(&self, _: u64) -> io::Result<()> {
+        Ok(())
+    }
+
+    async fn sleep(&self, time: Duration) {
+        tokio::time::sleep(time / 10_000).await;
+    }
+}
+
+#[tokio::test]
+async fn a_failed_maintenance_is_a_problem_until_one_succeeds() {
+    let at = nodeseal::keyring::Location::on(Arc::new(SimFs::new()), "/");
+    let dir = NodeDir::new(at, Identity::new("prod", "m1").unwrap(), drop);
+    let dir = dir.lock_policy(nodeseal::LockPolicy::Any);
+    let keyring = dir.create(nodeseal::Protector::none(), &[]).unwrap().keyring().clone();
+    let log = Log::<u64>::new(nodeseal_raft::open_log(&dir, keyring).await.unwrap()).unwrap();
+    let replica = AsyncReplica::open(&log, "/audit").await.unwrap();
+    assert!(!dir.health().is_ready(), "raft has not started");
+    let leader = Stepped { replica: replica.clone(), index: Arc::default(), pauses: unbounded().0 };
+    let engine = Returning { leader, is_back: Arc::default() };
+    let mut manager = Manager::new(engine.clone(), replica);
+    tokio::spawn(manager.maintenance(dir.clone(), async {}));
+    for has_failed in [true, false, true] {
+        engine.is_back.store(!has_failed, Ordering::SeqCst);
+        let changed = async {
+            while dir.health().to_string().contains("maintenance_failed") != has_failed {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), changed).await.unwrap();
+        assert!(dir.health().is_ready());
     }
 }
 

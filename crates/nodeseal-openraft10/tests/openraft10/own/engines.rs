@@ -99,7 +99,8 @@ macro_rules! engine {
             }
 
             fn peer(&self, id: u64) -> io::Result<Manager> {
-                self.0.lock().unwrap().get(&id).cloned().ok_or(io::ErrorKind::NotConnected.into())
+                let up = self.0.lock().unwrap().get(&id).cloned();
+                up.filter(|_| self.2.cut_off.load(SeqCst) != id).ok_or(io::ErrorKind::NotConnected.into())
             }
         }
 
@@ -254,6 +255,8 @@ macro_rules! engine {
     };
 }
 
+#[macro_use]
+mod health;
 #[macro_use]
 mod links;
 #[macro_use]

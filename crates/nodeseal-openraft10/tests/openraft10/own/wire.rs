@@ -15,6 +15,8 @@ pub struct Wire {
     pub appends: AtomicU64,
     /// The leader reaches the followers, but they have a wrong address for it.
     pub refuses_forwards: AtomicBool,
+    /// The node that nothing reaches, and whose requests for votes are lost. 0 for none.
+    pub cut_off: AtomicU64,
 }
 
 impl Wire {

@@ -55,6 +55,7 @@ impl RaftNetwork<Types> for Link {
     }
 
     async fn vote(&mut self, request: VoteRequest<u64>, _: RPCOption) -> Sent<VoteResponse<u64>> {
+        self.0.peer(request.vote.leader_id.node_id).map_err(|e| Unreachable::new(&e))?;
         Ok(self.raft()?.vote(request).await.map_err(|e| Unreachable::new(&e))?)
     }
 }

@@ -119,6 +119,7 @@ macro_rules! node_dir {
                 .await;
             }
 
+            health!();
             links!();
             mishaps!();
             $($own)*

@@ -41,6 +41,7 @@ node_dir! {
         // The other alerts that name the leader take three minutes.
         let alert = maintenance_alert(&group, 100).to_string();
         assert!(alert.contains(" 1 "), "{alert}");
+        assert_eq!(with(&group.dirs[1], "no_leader").await, (false, false));
         let appends = group.network.2.appends.load(SeqCst);
         assert!(appends < 5000, "{appends}");
     }
@@ -73,6 +74,7 @@ impl RaftNetworkV2<Types> for Link {
         request: VoteRequest<Types>,
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        self.0.peer(request.vote.leader_id.node_id).map_err(down)?;
         Ok(self.0.peer(self.1).map_err(down)?.raft().vote(request).await.map_err(down)?)
     }
 

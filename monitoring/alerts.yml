@@ -1,0 +1,133 @@
+# Prometheus's alert rules for the metrics of `NodeDir::health`. They expect one job for each cluster.
+# docs/book/src/operate/runbook.md says what to do about each alert.
+groups:
+  - name: nodeseal
+    rules:
+      - alert: NodesealDown
+        expr: up == 0 and on (job) present_over_time(nodeseal_ready[7d])
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} does not answer."
+
+      - alert: NodesealNeedsRestart
+        # The window outlasts the restart, so that a crash loop shows.
+        expr: max_over_time(nodeseal_needs_restart[10m]) == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} needs a restart, or has just needed one."
+
+      - alert: NodesealNotReady
+        # The windows bridge the gaps of a crash loop, and `up` leaves out a node that is no longer a target.
+        expr: |
+          last_over_time(nodeseal_ready[10m]) == 0 and on (job, instance) up
+          unless last_over_time(nodeseal_needs_restart[10m]) == 1
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} is locked, is held up or has no leader."
+
+      - alert: NodesealAutolockOff
+        expr: last_over_time(nodeseal_problem{kind="autolock_off"}[1h]) == 1 and on (job, instance) up
+        labels: { severity: critical }
+        annotations:
+          summary: "The next start of {{ $labels.instance }} will refuse its key file."
+
+      - alert: NodesealProviderCannotUnlock
+        expr: nodeseal_provider_can_unlock == 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The provider {{ $labels.provider }} would not unlock {{ $labels.instance }}."
+
+      - alert: NodesealTaskFailing
+        expr: nodeseal_problem{kind=~"provider_outdated|anchor_failed|rotation_failed|maintenance_failed"} == 1
+        # The anchor's second attempt comes after 15 minutes.
+        for: 20m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has the problem {{ $labels.kind }}."
+
+      - alert: NodesealActionPending
+        expr: nodeseal_pending_actions > 0
+        # The maintenance ends some actions by itself.
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The keys of {{ $labels.instance }} need an operator."
+
+      - alert: NodesealDekTooOld
+        # A `NodeDir` rotates after 30 days. If you have set another age, change this limit.
+        expr: time() - nodeseal_active_dek_created_timestamp_seconds > 35 * 24 * 3600
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The data encryption key of {{ $labels.instance }} is overdue for rotation."
+
+      - alert: NodesealResealingStuck
+        expr: nodeseal_retiring_deks > 0 and changes(nodeseal_reseal_remaining_bytes[15m]) == 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} makes no progress in dropping an old data encryption key."
+
+      - alert: NodesealUnlockKeyBehind
+        expr: |
+          nodeseal_lock_record_version
+          < on (job) group_left () max by (job) (last_over_time(nodeseal_lock_record_version[1h]))
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has not followed the cluster's latest key change."
+
+      - alert: NodesealRecoveryKeyRemoved
+        # A node that is behind does not count.
+        # The alert's own series keeps it firing after the last sample of the recovery key has left the window.
+        expr: |
+          (
+            max by (job, scope) (
+              nodeseal_recovery_keys{scope="cluster"} unless on (job, instance)
+              nodeseal_lock_record_version < on (job) group_left () max by (job) (nodeseal_lock_record_version)
+            ) == 0
+            or nodeseal_recovery_keys{scope="node"} == 0
+          )
+          and on (job, instance, scope) (
+            max by (job, scope) (max_over_time(nodeseal_recovery_keys{scope="cluster"}[7d])) > 0
+            or max_over_time(nodeseal_recovery_keys{scope="node"}[7d]) > 0
+            or present_over_time(ALERTS{alertname="NodesealRecoveryKeyRemoved"}[7d])
+          )
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ or $labels.instance $labels.job }} had a recovery key, and has none now."
+
+      - alert: NodesealDiskSlow
+        expr: rate(nodeseal_store_sync_seconds_total[5m]) / rate(nodeseal_store_syncs_total[5m]) > 0.1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The average fsync of {{ $labels.instance }} takes more than 100 ms."
+
+      - alert: NodesealDiskErrors
+        # `increase` misses an error before the first scrape.
+        expr: |
+          increase(nodeseal_store_errors_total[15m]) > 0
+          or (nodeseal_store_errors_total > 0 unless last_over_time(nodeseal_store_errors_total[1h] offset 15m))
+          or nodeseal_problem{kind="disk_full"} == 1
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full or failing."
+
+      - alert: NodesealFileHealed
+        # Most files heal before the first scrape, which `increase` would miss.
+        expr: max_over_time(nodeseal_healed_files_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has replaced a damaged file with its other copy."
+
+      - alert: NodesealMemoryNotLocked
+        expr: sum without (protection) (nodeseal_secret_memory_bytes{protection!="locked"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} holds keys or secrets in memory that can be swapped out."

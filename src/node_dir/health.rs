@@ -1,0 +1,156 @@
+//! A node's state at one moment, for probes, metrics and operators.
+
+use core::fmt::{self, Write};
+
+use super::NodeDir;
+use super::metrics::{self, Sample};
+use super::problem::Problem;
+
+/// A node's problems and metrics at one moment, from [`NodeDir::health`].
+///
+/// It prints `ok`, or a line for each problem, without a final line break. **Those lines can hold paths and a provider's
+/// messages**, so show them only to operators. Each begins with its kind, which is also a label in the metrics. Later
+/// releases may add kinds.
+///
+/// | Kind | Meaning | Effect |
+/// |---|---|---|
+/// | `raft_stopped` | [`Alert::Stopped`] | [needs a restart](Health::needs_restart) |
+/// | `write_failed` | the log or the key file is [poisoned](crate::Error::Poisoned) | needs a restart |
+/// | `closed` | the node is locked, starting or stopped | not [ready](Health::is_ready) |
+/// | `stalled` | a write, an fsync or raft has been held up for 30 seconds | not ready |
+/// | `no_leader` | a manager knows no leader, as in an election; or for three election timeouts, it has not heard from its leader, or as the leader from a majority | not ready |
+/// | `disk_full` | a call of the log has found the disk full, and nothing was written since | none |
+/// | `autolock_off` | [`Alert::Unlocked`] | none |
+/// | `provider_failed` | [`Alert::Waiting`] or [`Alert::Drill`] | none |
+/// | `provider_outdated` | [`Alert::Stale`] or [`Alert::Renewal`] | none |
+/// | `anchor_failed`, `rotation_failed`, `maintenance_failed` | [`Alert::Anchor`], [`Alert::Rotation`], [`Alert::Maintenance`] | none |
+/// | `action_pending` | a manager's duty; without a manager, an exposed or unconfirmed key | none |
+///
+/// An alert's problem lasts until the next attempt, [`NodeDir::check`] or [`NodeDir::enroll`] succeeds. The need for a
+/// restart outlasts the stop, and ends when the next start begins.
+///
+/// # Examples
+///
+/// ```
+/// # use nodeseal::{Identity, NodeDir};
+/// let health = NodeDir::new("/var/lib/node", Identity::new("prod", "m1")?, drop).health();
+/// assert!(!health.is_ready() && !health.needs_restart());
+/// assert!(health.to_string().starts_with("closed: "));
+/// # Ok::<(), nodeseal::Error>(())
+/// ```
+///
+/// [`Alert::Stopped`]: crate::Alert::Stopped
+/// [`Alert::Unlocked`]: crate::Alert::Unlocked
+/// [`Alert::Waiting`]: crate::Alert::Waiting
+/// [`Alert::Drill`]: crate::Alert::Drill
+/// [`Alert::Stale`]: crate::Alert::Stale
+/// [`Alert::Renewal`]: crate::Alert::Renewal
+/// [`Alert::Anchor`]: crate::Alert::Anchor
+/// [`Alert::Rotation`]: crate::Alert::Rotation
+/// [`Alert::Maintenance`]: crate::Alert::Maintenance
+#[derive(Debug, Clone)]
+pub struct Health {
+    problems: Vec<(Problem, String)>,
+    samples: Vec<Sample>,
+}
+
+impl NodeDir {
+    /// Returns the node's problems and metrics. Call it on the `NodeDir` that starts the node, or on a clone: another
+    /// [`NodeDir::new`] knows nothing of that start.
+    ///
+    /// It copies what the [timers](NodeDir#timers) have seen in the last second. So it touches no file, waits for no disk
+    /// or provider, and works before the node is unlocked and after it has stopped. The store from [`NodeDir::create`] is
+    /// no start.
+    ///
+    /// **It sees a manager only if that is from an adapter's `open` or `open_with`.** After any other start, it knows
+    /// neither the leader nor the cluster's duties. Your own engine can report its end with [`NodeDir::alert`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// fn answer(dir: &nodeseal::NodeDir, path: &str) -> (u16, String) {
+    ///     let health = dir.health();
+    ///     match path {
+    ///         "/metrics" => (200, health.metrics()),
+    ///         "/ready" => (if health.is_ready() { 200 } else { 503 }, String::new()),
+    ///         "/live" => (if health.needs_restart() { 503 } else { 200 }, String::new()),
+    ///         _ => (404, String::new()),
+    ///     }
+    /// }
+    /// ```
+    #[must_use]
+    #[doc(alias("liveness", "metrics", "monitoring", "Prometheus", "readiness"))]
+    pub fn health(&self) -> Health {
+        let record = self.record();
+        let problems = record.problems(self.patience);
+        Health { samples: metrics::samples(&record, &problems), problems }
+    }
+}
+
+impl Health {
+    /// Returns `true` if the node can take requests. Use it for a readiness probe or a load balancer.
+    /// [`NodeDir::health`] has an example.
+    ///
+    /// A follower is ready if it hears from a leader, even if it is behind or that leader has lost its majority. If
+    /// openraft's heartbeats are off, one message since the start is enough. A follower whose directory is an older copy is not
+    /// ready if the adapter notices that, which only the one for openraft 0.10 can.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        !self.problems.iter().any(|(kind, _)| kind.prevents_requests())
+    }
+
+    /// Returns `true` if the node will not work again without a restart. Use it for a liveness probe.
+    /// [`NodeDir::health`] has an example.
+    ///
+    /// A node that waits for a key, a provider, a leader or its disk needs no restart, which would only lock it.
+    #[must_use]
+    pub fn needs_restart(&self) -> bool {
+        self.problems.iter().any(|(kind, _)| kind.needs_restart())
+    }
+
+    /// Returns the metrics in Prometheus's text format 0.0.4. The manual's page "Monitoring" lists them, and
+    /// [`NodeDir::health`] has an example.
+    ///
+    /// All names begin with `nodeseal_`, so you can append the text to your own. No label names the node, so serve each
+    /// `NodeDir` of a process under a path of its own.
+    #[must_use]
+    pub fn metrics(&self) -> String {
+        metrics::text(&self.samples)
+    }
+
+    /// Returns the name, the labels and the value of each sample in [`Health::metrics`], for another registry. The
+    /// labels are not escaped. A name that ends in `_total` is a counter, and the others are gauges.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # let dir = nodeseal::NodeDir::new("/var/lib/node", nodeseal::Identity::new("prod", "m1")?, drop);
+    /// let health = dir.health();
+    /// let mut problems = health.samples().filter(|(name, _, value)| *name == "nodeseal_problem" && *value > 0.0);
+    /// assert_eq!(problems.next().unwrap().1, [("kind", "closed")]);
+    /// # Ok::<(), nodeseal::Error>(())
+    /// ```
+    pub fn samples(&self) -> impl Iterator<Item = (&'static str, Vec<(&'static str, &str)>, f64)> {
+        self.samples.iter().map(|sample| {
+            let labels = sample.labels.iter().map(|(label, text)| (*label, text.as_str()));
+            (sample.name, labels.collect(), sample.value)
+        })
+    }
+}
+
+impl fmt::Display for Health {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.problems.is_empty() {
+            return f.write_str("ok");
+        }
+        for (at, (kind, why)) in self.problems.iter().enumerate() {
+            write!(f, "{}{}: ", if at == 0 { "" } else { "\n" }, kind.label())?;
+            // A name or a path must not forge a line, or steer a terminal.
+            why.chars().try_for_each(|c| match c {
+                '"' | '\'' | '\\' => f.write_char(c),
+                _ => write!(f, "{}", c.escape_debug()),
+            })?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,113 @@
+//! Keeping a node's record up to date.
+
+use std::sync::{MutexGuard, PoisonError};
+use std::time::Instant;
+
+use super::NodeDir;
+use super::alert::Alert;
+use super::problem::Problem;
+use super::record::{Look, ManagerLook, Record, Test};
+use crate::store::{Handles, Store};
+
+/// What a manager has found. It is public for `nodeseal-raft`.
+#[doc(hidden)]
+#[expect(missing_debug_implementations, reason = "a derived one would count as public API")]
+pub enum ManagerNews<'a> {
+    /// Whether it hears from a leader, or leads a majority.
+    HasLeader(bool),
+    /// The texts of its duties.
+    Duties(Vec<String>),
+    /// A maintenance has succeeded, or the alert for its failure.
+    Maintained(Option<&'a Alert>),
+    /// The engine has ended, with an alert if it did so by itself.
+    Ended(Option<&'a Alert>),
+}
+
+impl NodeDir {
+    /// Returns a clone for a manager. A node that it opens is not ready before the manager's first news, and that news
+    /// counts only for the start that is current now. It is public for `nodeseal-raft`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_manager(&self) -> Self {
+        let run = Some(self.record().run);
+        Self { has_manager: true, run, ..self.clone() }
+    }
+
+    /// Records a manager's news. It is public for `nodeseal-raft`.
+    #[doc(hidden)]
+    pub fn note_manager(&self, news: ManagerNews<'_>) {
+        self.note(|record| {
+            let manager = record.manager.get_or_insert_default();
+            match news {
+                ManagerNews::HasLeader(has) => manager.has_leader = Some((Instant::now(), has)),
+                ManagerNews::Duties(duties) => manager.duties = Some((Instant::now(), duties)),
+                ManagerNews::Maintained(failure) => record.set(Problem::MaintenanceFailed, failure),
+                ManagerNews::Ended(death) => {
+                    *manager = ManagerLook::default();
+                    record.set(Problem::RaftStopped, death);
+                }
+            }
+        });
+    }
+
+    pub(super) fn record(&self) -> MutexGuard<'_, Record> {
+        self.record.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes the record, unless this is a timer's clone and the node has been started again since.
+    pub(super) fn note(&self, change: impl FnOnce(&mut Record)) {
+        let mut record = self.record();
+        if self.run.is_none_or(|run| run == record.run) {
+            change(&mut record);
+        }
+    }
+
+    /// Returns the clone for the timers of a store. They keep the record only if this `is_start`.
+    pub(super) fn for_timers(&self, is_start: bool) -> Self {
+        let mut record = self.record();
+        if is_start {
+            record.begin_run();
+            record.manager = self.has_manager.then(ManagerLook::default);
+        }
+        Self { run: Some(if is_start { record.run } else { u64::MAX }), ..self.clone() }
+    }
+
+    /// Ends the problems of a node that has stopped, or its next start would be killed while it waits for a key.
+    pub(super) fn note_starting(&self) {
+        let mut record = self.record();
+        if record.has_stopped() {
+            record.begin_run();
+        }
+    }
+
+    /// Records a provider's answer to a start, unless another start has opened the node meanwhile.
+    pub(super) fn note_answer(&self, provider: usize, alert: Option<&Alert>) {
+        if self.record().open().is_none() {
+            self.note_test(provider, alert);
+        }
+    }
+
+    pub(super) fn note_test(&self, provider: usize, alert: Option<&Alert>) {
+        let (key, test) = (self.test_key(provider), Test::of(alert));
+        self.note(|record| drop(record.tests.insert(key, test)));
+    }
+
+    /// It is not the provider's number, because a clone may have other providers.
+    pub(super) fn test_key(&self, provider: usize) -> (String, usize) {
+        let name = &self.providers[provider].name;
+        (name.clone(), self.providers[..provider].iter().filter(|it| it.name == *name).count())
+    }
+
+    /// It waits for a write of the key file. If that hangs, the record grows old, which is a problem too.
+    pub(super) fn look(&self, store: &Store, handles: Handles) {
+        let (keys, is_autolock_off) =
+            (store.keyring().status(), self.would_refuse(store.keyring()));
+        let vitals = store.vitals();
+        self.note(|record| {
+            let is_same = |last: &&Look| vitals.is_busy && last.vitals.syncs == vitals.syncs;
+            let moved_at =
+                record.look.as_ref().filter(is_same).map_or_else(Instant::now, |it| it.moved_at);
+            record.look = Some(Look { handles, keys, vitals, is_autolock_off, moved_at });
+        });
+    }
+}

@@ -1,0 +1,50 @@
+//! The things that can be wrong with a node, and what each means for its probes.
+
+/// A kind of problem. The gravest comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Problem {
+    RaftStopped,
+    WriteFailed,
+    Closed,
+    Stalled,
+    NoLeader,
+    DiskFull,
+    AutolockOff,
+    ProviderFailed,
+    ProviderOutdated,
+    AnchorFailed,
+    RotationFailed,
+    MaintenanceFailed,
+    ActionPending,
+}
+
+impl Problem {
+    /// Each kind with its label, in the order of the variants.
+    pub(super) const ALL: [(Self, &str); 13] = [
+        (Self::RaftStopped, "raft_stopped"),
+        (Self::WriteFailed, "write_failed"),
+        (Self::Closed, "closed"),
+        (Self::Stalled, "stalled"),
+        (Self::NoLeader, "no_leader"),
+        (Self::DiskFull, "disk_full"),
+        (Self::AutolockOff, "autolock_off"),
+        (Self::ProviderFailed, "provider_failed"),
+        (Self::ProviderOutdated, "provider_outdated"),
+        (Self::AnchorFailed, "anchor_failed"),
+        (Self::RotationFailed, "rotation_failed"),
+        (Self::MaintenanceFailed, "maintenance_failed"),
+        (Self::ActionPending, "action_pending"),
+    ];
+
+    pub(super) const fn label(self) -> &'static str {
+        Self::ALL[self as usize].1
+    }
+
+    pub(super) const fn needs_restart(self) -> bool {
+        matches!(self, Self::RaftStopped | Self::WriteFailed)
+    }
+
+    pub(super) const fn prevents_requests(self) -> bool {
+        self.needs_restart() || matches!(self, Self::Closed | Self::Stalled | Self::NoLeader)
+    }
+}
