@@ -134,7 +134,7 @@ fn every_ignored_test_says_where_it_runs() {
     let all = sources(&["."]);
     let attributes = all.lines().filter_map(|line| line.trim().strip_prefix("#[ignore"));
     for reason in attributes {
-        let kinds = ["needs ", "slow: ", "by hand: ", "writes target/golden"];
+        let kinds = ["needs ", "slow: ", "nemesis: ", "by hand: ", "writes target/golden"];
         assert!(kinds.iter().any(|kind| reason.starts_with(&format!(" = \"{kind}"))), "{reason}");
     }
 }

@@ -1,0 +1,84 @@
+//! The command line. It names the files that hold keys, and never a key.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use crate::remote::Member;
+
+/// A replicated key-value store, encrypted at rest.
+#[derive(clap::Parser)]
+pub(crate) struct Args {
+    /// The CA's file, for the commands that make a certificate.
+    #[arg(long, global = true, env = "KV_CA", value_name = "FILE")]
+    pub(crate) ca: Option<PathBuf>,
+    /// Your own file from `issue`, for the commands that call a node.
+    #[arg(long, global = true, env = "KV_IDENTITY", value_name = "FILE")]
+    pub(crate) identity: Option<PathBuf>,
+    /// The nodes to call, separated by commas.
+    #[arg(
+        long,
+        global = true,
+        env = "KV_NODES",
+        value_name = "ID@HOST:PORT",
+        value_delimiter = ','
+    )]
+    pub(crate) nodes: Vec<Member>,
+    #[command(subcommand)]
+    pub(crate) command: Command,
+}
+
+#[derive(clap::Subcommand)]
+pub(crate) enum Command {
+    /// Writes a new certificate authority (CA) to a new file.
+    NewCa { file: PathBuf },
+    /// Writes a new unlock key to a new file.
+    NewKey { file: PathBuf },
+    /// Writes a TLS key and a certificate for operator-NAME or client-NAME to a new file.
+    Issue { name: String, file: PathBuf },
+    /// Prints the input of `create` for a cluster's first node, which is ID@HOST:PORT.
+    Found { node: Member, key_file: PathBuf },
+    /// Prints the input of `create` for a node that joins.
+    Invite { id: u64 },
+    /// Prints the input of `create` for the first node of a restored cluster. The backup must be on that node's machine.
+    Restore { node: Member, backup: PathBuf, backup_key_file: PathBuf, new_key_file: PathBuf },
+    /// Makes a node's directory from the standard input. If this is interrupted, remove the directory and repeat it.
+    Create { dir: PathBuf },
+    /// Runs a node. It reads the unlock key from the standard input.
+    Run {
+        dir: PathBuf,
+        id: u64,
+        /// The IP address and port for nodes, operators and clients.
+        listen: SocketAddr,
+        /// The IP address and port for /ready, /live and /metrics.
+        http: SocketAddr,
+    },
+    /// Makes a running node, which is ID@HOST:PORT, a voter once it has caught up.
+    Add { node: Member },
+    /// Removes a node for good, and revokes its certificates.
+    Remove { id: u64 },
+    /// Shows each node's role and problems.
+    Status,
+    /// Lists each node's pending actions.
+    Duties,
+    /// Adds a new unlock key. Both keys open the nodes until `confirm`.
+    Rotate { new_key_file: PathBuf },
+    /// Makes the new unlock key the only one, for good.
+    Confirm { new_key_file: PathBuf },
+    /// Declares a leak, and makes a new unlock key the only one, for good. Then see `duties`.
+    Leak { new_key_file: PathBuf },
+    /// Replaces a node's TLS key, and revokes its old certificate for good.
+    Renew { id: u64 },
+    /// Revokes all certificates that a client or another operator has now, for good.
+    Revoke { name: String },
+    /// Writes a backup on the machine of the first node that answers.
+    Backup { path: PathBuf },
+    /// Stores the text on the standard input under a name.
+    Put { name: String },
+    /// Prints the text that is stored under a name.
+    Get {
+        name: String,
+        /// Ask the first node that answers. It needs no leader, and may lack the latest writes.
+        #[arg(long)]
+        stale: bool,
+    },
+}

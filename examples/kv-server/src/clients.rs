@@ -1,0 +1,37 @@
+//! What clients may ask.
+
+use openraft::ReadPolicy;
+use serde::{Deserialize, Serialize};
+
+use crate::Result;
+use crate::node::{Node, in_time};
+use crate::rows::Command;
+
+const MAX_KEY: usize = 256;
+/// An entry must reach a follower within an append's timeout of 112 ms. This takes 13 ms at 40 Mbit/s.
+const MAX_VALUE: usize = 64 << 10;
+
+/// A type of its own, in which a client cannot express a key command.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Request {
+    Put(String, String),
+    Get(String),
+    /// Reads this node's state, which may lack the latest writes.
+    Peek(String),
+}
+
+/// Returns a value that was asked for, or the outer `None` if only the leader can answer.
+pub(crate) async fn answer(node: &Node, request: Request) -> Result<Option<Option<String>>> {
+    let value = |key| Ok(Some(node.rows.lock().values.get(&key).cloned()));
+    match request {
+        Request::Put(key, value) if key.len() > MAX_KEY || value.len() > MAX_VALUE => {
+            Err("a key has at most 256 bytes, and a value 64 KiB".into())
+        }
+        Request::Put(key, value) => Ok(node.write(Command::Put(key, value)).await?.map(|()| None)),
+        Request::Get(key) => {
+            let leads = node.manager.raft().ensure_linearizable(ReadPolicy::ReadIndex);
+            if in_time(leads).await?.is_ok() { value(key) } else { Ok(None) }
+        }
+        Request::Peek(key) => value(key),
+    }
+}

@@ -1,0 +1,86 @@
+//! Reading and writing secrets, without a copy in a buffer that is not wiped.
+
+use std::fs::File;
+use std::io::{self, IsTerminal, Read, Write};
+use std::os::fd::AsFd;
+use std::path::Path;
+
+use nodeseal::UnlockKey;
+use nodeseal::secret::SecretBytes;
+use serde::{Deserialize, Serialize};
+use tempfile::NamedTempFile;
+
+use crate::Result;
+
+/// The most bytes in a file or on the standard input.
+const MAX_INPUT: usize = 1 << 20;
+
+/// Bytes in a message that are wiped when it is dropped.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Secret(#[serde(with = "nodeseal::secret::exposed")] pub(crate) SecretBytes);
+
+impl Secret {
+    /// Reads the unlock key in a file.
+    pub(crate) fn unlock_key(path: &Path) -> Result<Self> {
+        let key = UnlockKey::from_saved(read(path)?.expose()).map_err(|it| at(path, it))?;
+        Ok(Self(key.to_text().as_bytes().into()))
+    }
+
+    pub(crate) fn to_key(&self) -> Result<UnlockKey> {
+        Ok(UnlockKey::from_saved(self.0.expose())?)
+    }
+}
+
+pub(crate) fn at(path: &Path, error: impl std::fmt::Display) -> String {
+    format!("{}: {error}", path.display())
+}
+
+pub(crate) fn read(path: &Path) -> Result<SecretBytes> {
+    Ok(File::open(path).and_then(read_all).map_err(|it| at(path, it))?)
+}
+
+/// `io::stdin` would keep what it has read.
+pub(crate) fn read_stdin() -> Result<SecretBytes> {
+    Ok(read_all(io::stdin().as_fd().try_clone_to_owned()?.into())?)
+}
+
+fn read_all(mut file: File) -> io::Result<SecretBytes> {
+    let (mut bytes, mut len) = (SecretBytes::new(), 0);
+    bytes.resize(MAX_INPUT + 1);
+    while let more @ 1.. = file.read(&mut bytes.expose_mut()[len..])? {
+        len += more;
+    }
+    bytes.resize(len);
+    if len > MAX_INPUT { Err(io::Error::other("the input exceeds 1 MiB")) } else { Ok(bytes) }
+}
+
+pub(crate) fn write_stdout(secret: &SecretBytes) -> Result {
+    if io::stdout().is_terminal() {
+        return Err("the output holds keys: pipe it into `kv-server create`".into());
+    }
+    Ok(File::from(io::stdout().as_fd().try_clone_to_owned()?).write_all(secret.expose())?)
+}
+
+/// Writes a new file durably, for its owner alone. It never replaces one, which may be the last copy of a key.
+pub(crate) fn create(path: &Path, bytes: &[u8]) -> Result {
+    write(path, bytes, |file| file.persist_noclobber(path))
+}
+
+pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result {
+    write(path, bytes, |file| file.persist(path))
+}
+
+fn write(
+    path: &Path,
+    bytes: &[u8],
+    rename: impl FnOnce(NamedTempFile) -> Result<File, tempfile::PersistError>,
+) -> Result {
+    let dir = path.parent().filter(|dir| *dir != Path::new("")).unwrap_or(Path::new("."));
+    let written = NamedTempFile::new_in(dir).and_then(|mut file| {
+        file.write_all(bytes)?;
+        file.as_file().sync_all()?;
+        rename(file)?;
+        File::open(dir)?.sync_all()
+    });
+    Ok(written.map_err(|it| at(path, it))?)
+}

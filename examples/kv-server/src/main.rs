@@ -1,0 +1,155 @@
+//! A replicated key-value store on openraft 0.10 and nodeseal: one process for each node, with mutual TLS.
+
+mod args;
+mod authority;
+mod clients;
+mod connection;
+mod create;
+mod files;
+mod members;
+mod node;
+mod orders;
+mod peers;
+mod remote;
+mod revoked;
+mod rows;
+mod server;
+mod tls;
+
+use std::io::{Write, stdout};
+use std::process::ExitCode;
+
+use clap::Parser;
+use nodeseal::UnlockKey;
+use nodeseal::secret::SecretBytes;
+
+use args::{Args, Command};
+use authority::{Role, node_name};
+use clients::Request;
+use create::{Invitation, Origin};
+use files::Secret;
+use orders::{Answer, Order};
+use remote::Remote;
+
+type Error = Box<dyn std::error::Error + Send + Sync>;
+type Result<T = (), E = Error> = std::result::Result<T, E>;
+
+#[tokio::main]
+async fn main() -> ExitCode {
+    let Err(error) = run(Args::parse()).await else { return ExitCode::SUCCESS };
+    eprintln!("error: {error}");
+    ExitCode::FAILURE
+}
+
+async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
+    let issue = |name: &str| authority::issue(ca.as_deref().ok_or("pass --ca")?, name);
+    let remote = |role| Remote::new(identity.as_deref(), role, &nodes);
+    let order = async |order| remote(Role::Operator)?.any::<Answer>(&order).await;
+    let invite = |id, identity, origin| {
+        let invitation = Invitation { id, identity: Secret(identity), origin };
+        files::write_stdout(&postcard::to_io(&invitation, SecretBytes::new())?)
+    };
+    match command {
+        Command::NewCa { file } => authority::create(&file),
+        Command::NewKey { file } => {
+            files::create(&file, UnlockKey::generate()?.to_text().as_bytes())
+        }
+        Command::Issue { name, .. } if Role::of(&name)? == Role::Node => {
+            Err("a node gets its certificate from `found`, `invite`, `restore` or `renew`".into())
+        }
+        Command::Issue { name, file } => files::create(&file, issue(&name)?.expose()),
+        Command::Found { node, key_file } => {
+            let origin =
+                Origin::Found { address: node.address, key: Secret::unlock_key(&key_file)? };
+            invite(node.id, issue(&node_name(node.id))?, origin)
+        }
+        Command::Invite { id } => {
+            let identity = issue(&node_name(id))?;
+            if !remote(Role::Operator)?.ca_matches(identity.expose())? {
+                return Err("--ca is not the CA of your --identity".into());
+            }
+            let Answer::Invited { lock_record, cutoffs } = order(Order::Invite(id)).await? else {
+                return Err("the leader has not answered with a lock record".into());
+            };
+            invite(id, identity, Origin::Join { lock_record, cutoffs })
+        }
+        Command::Restore { node, backup, backup_key_file, new_key_file } => {
+            let (backup_key, new_key) =
+                (Secret::unlock_key(&backup_key_file)?, Secret::unlock_key(&new_key_file)?);
+            let origin = Origin::Restore { address: node.address, backup, backup_key, new_key };
+            invite(node.id, issue(&node_name(node.id))?, origin)
+        }
+        Command::Create { dir } => create::create(&dir).await,
+        Command::Run { dir, id, listen, http } => server::run(&dir, id, listen, http).await,
+        Command::Add { node } => order(Order::Add(node.id, node.address)).await.map(drop),
+        Command::Remove { id } => {
+            order(Order::Dismiss(id)).await?;
+            let again = |error| {
+                format!("node {id} is no member, but not yet revoked, so repeat this: {error}")
+            };
+            Ok(order(Order::Forget(id)).await.map(drop).map_err(again)?)
+        }
+        Command::Status => ask_all(&remote(Role::Operator)?, &Order::Status).await,
+        Command::Duties => ask_all(&remote(Role::Operator)?, &Order::Duties).await,
+        Command::Rotate { new_key_file: it } => {
+            order(Order::Rotate(Secret::unlock_key(&it)?)).await.map(drop)
+        }
+        Command::Confirm { new_key_file: it } => {
+            order(Order::Confirm(Secret::unlock_key(&it)?)).await.map(drop)
+        }
+        Command::Leak { new_key_file: it } => {
+            order(Order::Leak(Secret::unlock_key(&it)?)).await.map(drop)
+        }
+        Command::Renew { id } => {
+            let remote = remote(Role::Operator)?;
+            let node = nodes.iter().find(|it| it.id == id).ok_or("--nodes lacks this id")?;
+            remote.one(node, &Order::Renew(Secret(issue(&node_name(id))?))).await?;
+            confirm_revocation(&remote).await
+        }
+        Command::Revoke { name } => {
+            order(Order::Revoke(name, authority::now()?)).await?;
+            confirm_revocation(&remote(Role::Operator)?).await
+        }
+        Command::Backup { path } => match order(Order::Backup(path)).await? {
+            Answer::Text(text) => Ok(writeln!(stdout(), "{text}")?),
+            Answer::Invited { .. } => Err("the node has not answered with a text".into()),
+        },
+        Command::Put { name } => {
+            let value = String::from_utf8(files::read_stdin()?.expose().to_vec());
+            let put = Request::Put(name, value.or(Err("the value is not UTF-8 text"))?);
+            remote(Role::Client)?.any::<Option<String>>(&put).await.map(drop)
+        }
+        Command::Get { name, stale } => {
+            let get = if stale { Request::Peek(name) } else { Request::Get(name) };
+            let value: Option<String> = remote(Role::Client)?.any(&get).await?;
+            Ok(write!(stdout(), "{}", value.ok_or("nothing is stored under this name")?)?)
+        }
+    }
+}
+
+/// Prints each node's answer. It fails if one gives none.
+async fn ask_all(remote: &Remote, order: &Order) -> Result {
+    let mut silent = 0;
+    for node in &remote.nodes {
+        match remote.one(node, order).await {
+            Ok(text) if text.is_empty() => {
+                writeln!(stdout(), "node {}: nothing is pending", node.id)?
+            }
+            Ok(text) => {
+                text.lines().try_for_each(|it| writeln!(stdout(), "node {}: {it}", node.id))?
+            }
+            Err(error) => {
+                eprintln!("{error}");
+                silent += 1;
+            }
+        }
+    }
+    if silent == 0 { Ok(()) } else { Err(format!("{silent} of the nodes gave no answer").into()) }
+}
+
+/// A node lists its duties only once it has applied all that is committed, which includes the revocation.
+async fn confirm_revocation(remote: &Remote) -> Result {
+    let accepts =
+        |error| format!("it is revoked, but {error}, and those accept it until they catch up");
+    Ok(ask_all(remote, &Order::Duties).await.map_err(accepts)?)
+}

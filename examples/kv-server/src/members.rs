@@ -1,0 +1,81 @@
+//! Changing the cluster's members, on the leader. Each change can be repeated after an interruption.
+
+use nodeseal::cluster::{Refusal, Request};
+use nodeseal::id::NodeId;
+use nodeseal_openraft10::ManagerError;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::{BasicNode, ChangeMembers, RaftMetrics};
+
+use crate::Result;
+use crate::authority::node_name;
+use crate::node::Node;
+use crate::rows::Types;
+
+fn metrics(node: &Node) -> RaftMetrics<Types> {
+    node.manager.raft().metrics().borrow_watched().clone()
+}
+
+pub(crate) fn leads(node: &Node) -> bool {
+    metrics(node).state.is_leader()
+}
+
+pub(crate) fn address(node: &Node, id: u64) -> Option<String> {
+    metrics(node).membership_config.membership().get_node(&id).map(|it| it.addr.clone())
+}
+
+/// Returns this node's role, and the members.
+pub(crate) fn describe(node: &Node) -> String {
+    let RaftMetrics { state, membership_config, .. } = metrics(node);
+    let members = membership_config.nodes().map(|(id, it)| {
+        let is_voter = membership_config.voter_ids().any(|voter| voter == *id);
+        format!(" {id}@{}{}", it.addr, if is_voter { "" } else { " (joining)" })
+    });
+    format!("{state:?}, members:{}", String::from_iter(members))
+}
+
+pub(crate) async fn add(node: &Node, id: u64, address: String) -> Result {
+    let raft = node.manager.raft();
+    if self::address(node, id).is_some_and(|known| known != address) {
+        return Err("this id is a member at another address".into());
+    }
+    // Otherwise a wrong address would become a member, for which each key change waits.
+    let reached = node.tls.clone().connect(id, address.clone()).await;
+    reached.map_err(|error| format!("the leader does not reach the new node: {error}"))?;
+    let added = raft.add_learner(id, BasicNode::new(address), false).await?.log_id;
+    // openraft's own wait ends for a node that lacks thousands of entries, and the cluster would then wait for it.
+    let has_all = |it: &RaftMetrics<Types>| {
+        it.replication.as_ref().is_none_or(|all| all.get(&id) >= Some(&Some(added)))
+    };
+    raft.wait(None).metrics(has_all, "it has caught up, or the leader has changed").await?;
+    Ok(raft.change_membership(ChangeMembers::AddVoterIds([id].into()), false).await.map(drop)?)
+}
+
+/// Removes a node from the raft group.
+pub(crate) async fn dismiss(node: &Node, id: u64) -> Result {
+    let members = metrics(node).membership_config;
+    let (left, mut running) = (Vec::from_iter(members.voter_ids().filter(|it| *it != id)), 0);
+    for (voter, it) in members.nodes().filter(|(other, _)| left.contains(other)) {
+        running += usize::from(node.tls.clone().connect(*voter, it.addr.clone()).await.is_ok());
+    }
+    if running * 2 <= left.len() {
+        return Err("no majority of the other nodes is running, so the cluster would stop".into());
+    }
+    for change in [ChangeMembers::RemoveVoters, ChangeMembers::RemoveNodes] {
+        if address(node, id).is_some() {
+            node.manager.raft().change_membership(change([id].into()), false).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Lets key changes stop waiting for a node that has left the raft group.
+pub(crate) async fn forget(node: &Node, id: u64) -> Result {
+    // A member that has never reported its keys has the second name.
+    for name in [node_name(id), format!("unreported-raft-id.{id}")] {
+        match node.manager.propose("operator", Request::remove_node(NodeId::new(&name)?)).await {
+            Err(ManagerError::Refused(Refusal::NotFound { .. })) => {}
+            removed => drop(removed?),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,87 @@
+//! A node's directory, and the start that every node has: a founder, a joiner and a restored one.
+
+use std::path::Path;
+use std::time::Duration;
+
+use nodeseal::keyring::Way;
+use nodeseal::{Identity, NodeDir};
+use nodeseal_openraft10::{config, unlock};
+use openraft::Config;
+use tokio::time::{sleep, timeout};
+
+use crate::authority::node_name;
+use crate::peers::{Manager, Network};
+use crate::revoked::{Revoked, merge};
+use crate::rows::{Command, Rows};
+use crate::tls::{Credentials, Tls};
+use crate::{Result, files};
+
+/// One attachment holds the TLS key and its certificate, so that no crash can separate them.
+pub(crate) const ATTACHMENT: &str = "tls";
+/// The limit for `write` and `sync`, which have none of their own while there is no leader.
+const DEADLINE: Duration = Duration::from_secs(10);
+
+pub(crate) fn describe(path: &Path, id: u64) -> Result<NodeDir> {
+    let me = Identity::new("kv", &node_name(id))?;
+    Ok(NodeDir::new(path, me, |alert| eprintln!("alert: {alert}")))
+}
+
+pub(crate) fn revoked(path: &Path) -> Result<Revoked> {
+    Revoked::open(path.join("revoked"))
+}
+
+pub(crate) async fn in_time<T>(call: impl Future<Output = T>) -> Result<T> {
+    let why = "no majority has answered in ten seconds, so the outcome is unknown";
+    Ok(timeout(DEADLINE, call).await.or(Err(why))?)
+}
+
+#[derive(Clone)]
+pub(crate) struct Node {
+    pub(crate) id: u64,
+    pub(crate) dir: NodeDir,
+    pub(crate) manager: Manager,
+    pub(crate) rows: Rows,
+    pub(crate) tls: Tls,
+}
+
+impl Node {
+    /// The TLS key is in the key file, so the node unlocks before it builds its network.
+    pub(crate) async fn start(path: &Path, id: u64, dir: NodeDir, key: Way) -> Result<Self> {
+        let keyring = unlock(&dir, Some(key)).await?;
+        let identity = keyring.attachment(ATTACHMENT).ok_or("the key file has no TLS key")?;
+        let revoked = revoked(path)?;
+        if revoked.cutoffs().is_empty() {
+            let why = "the file is missing or empty: copy it from another node";
+            return Err(files::at(&path.join("revoked"), why).into());
+        }
+        let tls = Tls::new(Credentials::new(identity.expose())?, revoked.clone());
+        let (network, rows) = (Network(tls.clone()), Rows::new(revoked));
+        // A joiner needs the entries that are written while it receives its snapshot.
+        let config = Config { max_in_snapshot_log_to_keep: 100_000, ..config() }.validate()?;
+        let manager = Manager::open_with(id, config.into(), network, &dir, keyring, rows.clone());
+        let manager = manager.await?;
+        Ok(Self { id, dir, manager, rows, tls })
+    }
+
+    /// Writes a command. Returns `None` if this node does not lead, and so has written nothing.
+    pub(crate) async fn write(&self, command: Command) -> Result<Option<()>> {
+        match in_time(self.manager.write(command)).await?? {
+            Err(error) if error.forward_to_leader().is_some() => Ok(None),
+            written => Ok(Some(written?)),
+        }
+    }
+
+    /// Replicates the revocations that only this node knows, whenever it leads. The leader meets each new certificate, so
+    /// the old one is revoked even if the operator's command was interrupted.
+    pub(crate) async fn keep_sharing_revocations(&self) {
+        loop {
+            // A crash can come between the attachment's replacement and the revocation. A removed node is refused.
+            let _ = self.tls.revoked.admit(&self.tls.credentials().holder);
+            let (own, mut shared) = (self.tls.revoked.cutoffs(), self.rows.lock().cutoffs.clone());
+            if merge(&mut shared, &own) {
+                let _ = self.write(Command::Revoke(own)).await;
+            }
+            sleep(Duration::from_millis(200)).await;
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! The state machine: a map in memory, and the revoked certificates.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io::{self, BufWriter, Read, Write};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use nodeseal_openraft10::{Application, ClusterCommand, Reply};
+use openraft_rt_tokio::TokioRuntime;
+use serde::{Deserialize, Serialize};
+
+use crate::revoked::{Cutoffs, Revoked, merge};
+
+/// **Never take this type from a client.** Its variant `Keys` controls the cluster.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum Command {
+    Put(String, String),
+    Revoke(Cutoffs),
+    Keys(ClusterCommand),
+}
+
+impl From<ClusterCommand> for Command {
+    fn from(command: ClusterCommand) -> Self {
+        Self::Keys(command)
+    }
+}
+
+// openraft logs commands, so neither form shows a value.
+impl fmt::Debug for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a command")
+    }
+}
+
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, f)
+    }
+}
+
+openraft::declare_raft_types!(
+    pub(crate) Types: D = Command, R = Reply<()>, AsyncRuntime = TokioRuntime
+);
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct State {
+    pub(crate) values: BTreeMap<String, String>,
+    pub(crate) cutoffs: Cutoffs,
+}
+
+#[derive(Clone)]
+pub(crate) struct Rows {
+    state: Arc<Mutex<State>>,
+    revoked: Revoked,
+}
+
+impl Rows {
+    pub(crate) fn new(revoked: Revoked) -> Self {
+        Self { state: Arc::default(), revoked }
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Application for Rows {
+    type Command = Command;
+    type Reply = ();
+    type Snapshot = State;
+
+    fn cluster_command(command: &Command) -> Option<&ClusterCommand> {
+        if let Command::Keys(command) = command { Some(command) } else { None }
+    }
+
+    fn applied(&mut self) -> io::Result<Option<u64>> {
+        Ok(None)
+    }
+
+    fn apply(&mut self, commands: Vec<(u64, Command)>, _last: u64) -> io::Result<Vec<()>> {
+        let replies = commands.into_iter().map(|(_index, command)| {
+            match command {
+                Command::Put(key, value) => drop(self.lock().values.insert(key, value)),
+                Command::Revoke(cutoffs) => {
+                    self.revoked.add(&cutoffs).map_err(io::Error::other)?;
+                    merge(&mut self.lock().cutoffs, &cutoffs);
+                }
+                Command::Keys(_) => {} // the wrapper keeps these to itself
+            }
+            Ok(())
+        });
+        replies.collect()
+    }
+
+    fn snapshot(&mut self) -> io::Result<State> {
+        Ok(self.lock().clone())
+    }
+
+    fn save(snapshot: State, to: &mut dyn Write) -> io::Result<()> {
+        postcard::to_io(&snapshot, BufWriter::new(to)).map_err(io::Error::other)?.flush()
+    }
+
+    fn load(&mut self, from: &mut dyn Read, _last: u64) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        from.read_to_end(&mut bytes)?;
+        let state: State = postcard::from_bytes(&bytes).map_err(io::Error::other)?;
+        self.revoked.add(&state.cutoffs).map_err(io::Error::other)?;
+        *self.lock() = state;
+        Ok(())
+    }
+}

@@ -1,0 +1,100 @@
+//! A running node's two ports: one with TLS for nodes, operators and clients, and one with HTTP for probes and metrics.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use nodeseal::NodeDir;
+use nodeseal::keyring::Way;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::block_in_place;
+use tokio::time::{sleep, timeout};
+
+use crate::authority::Role;
+use crate::node::{self, Node};
+use crate::{Result, clients, files, orders, peers, tls};
+
+pub(crate) async fn run(path: &Path, id: u64, listen: SocketAddr, http: SocketAddr) -> Result {
+    let dir = node::describe(path, id)?;
+    // First, so that a node which is locked or starting answers too.
+    let probed = dir.clone();
+    tokio::spawn(accept(bind(http).await?, move |tcp| probe(probed.clone(), tcp)));
+    eprintln!("node {id} waits for the unlock key on its standard input");
+    let key = Way::read_saved(block_in_place(files::read_stdin)?.expose())?;
+    let node = Node::start(path, id, dir, key).await?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let (listener, served) = (bind(listen).await?, node.clone());
+    eprintln!("node {id} listens on {listen}");
+    tokio::select! {
+        () = accept(listener, move |tcp| serve(served.clone(), tcp)) => {}
+        () = node.keep_sharing_revocations() => {}
+        _ = terminate.recv() => {}
+    }
+    Ok(node.manager.stop().await?)
+}
+
+async fn bind(address: SocketAddr) -> Result<TcpListener> {
+    Ok(TcpListener::bind(address).await.map_err(|error| format!("{address}: {error}"))?)
+}
+
+/// Serves each connection in a task of its own, so that its failure ends nothing else.
+async fn accept<F>(listener: TcpListener, serve: impl Fn(TcpStream) -> F)
+where
+    F: Future<Output = Result> + Send + 'static,
+{
+    loop {
+        let Ok((tcp, from)) = listener.accept().await else {
+            // The process may lack descriptors.
+            sleep(Duration::from_millis(100)).await;
+            continue;
+        };
+        let served = serve(tcp);
+        tokio::spawn(async move {
+            if let Some(error) = served.await.err().filter(|it| !tls::is_routine(it)) {
+                eprintln!("closed a connection from {from}: {error}");
+            }
+        });
+    }
+}
+
+/// The role in the caller's certificate decides which type its frames are read as.
+async fn serve(node: Node, tcp: TcpStream) -> Result {
+    let mut from = node.tls.accept(tcp).await?;
+    let caller = from.holders[0].clone();
+    loop {
+        match caller.role {
+            Role::Node => peers::serve(&node.manager, &mut from).await?,
+            Role::Operator => {
+                let order = from.receive().await?;
+                from.answer(orders::answer(&node, &caller.name, order)).await?;
+            }
+            Role::Client => {
+                let request = from.receive().await?;
+                from.answer(clients::answer(&node, request)).await?;
+            }
+        }
+    }
+}
+
+async fn probe(dir: NodeDir, mut tcp: TcpStream) -> Result {
+    let served = timeout(Duration::from_secs(5), async {
+        let mut lines = BufReader::new((&mut tcp).take(8192)).lines();
+        let first = lines.next_line().await?.unwrap_or_default();
+        while lines.next_line().await?.is_some_and(|line| !line.is_empty()) {}
+        let health = dir.health();
+        let (status, body) = match first.split([' ', '?']).nth(1).unwrap_or("") {
+            "/metrics" => ("200 OK", health.metrics()),
+            "/ready" if health.is_ready() => ("200 OK", String::new()),
+            "/live" if !health.needs_restart() => ("200 OK", String::new()),
+            "/ready" | "/live" => ("503 Service Unavailable", String::new()),
+            _ => ("404 Not Found", String::new()),
+        };
+        let headers = "Content-Type: text/plain; version=0.0.4; charset=utf-8\r\nConnection: close";
+        let head =
+            format!("HTTP/1.1 {status}\r\n{headers}\r\nContent-Length: {}\r\n\r\n", body.len());
+        tcp.write_all((head + &body).as_bytes()).await
+    });
+    Ok(served.await.map_err(std::io::Error::from)??)
+}

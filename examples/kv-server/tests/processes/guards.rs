@@ -1,0 +1,149 @@
+//! Callers who may not, frames that are malformed, and an operator's slips.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use nodeseal::cluster::Request as ClusterRequest;
+use nodeseal::{LockRecord, UnlockKey};
+use nodeseal_openraft10::ClusterCommand;
+
+use crate::caller::{Caller, FORWARD, Request, is_closed};
+use crate::cluster::{Cluster, http};
+
+fn lock_version(cluster: &Cluster) -> String {
+    let metrics = http(&cluster.probes(1), "/metrics").unwrap().1;
+    metrics
+        .lines()
+        .find(|line| line.starts_with("nodeseal_lock_record_version"))
+        .unwrap()
+        .to_owned()
+}
+
+#[test]
+fn a_caller_without_a_certificate_of_the_ca_is_refused() {
+    let cluster = Cluster::of(1);
+    for line in ["new-ca other", "issue client-web foreign --ca other"] {
+        cluster.run(line).unwrap();
+    }
+    let foreign_node = cluster.run_with("found 2@localhost:1 key.0 --ca other", b"").stdout;
+    let (_, foreign_node): (u64, Vec<u8>) = postcard::from_bytes(&foreign_node).unwrap();
+    for own in [None, Some(&cluster.read("foreign")[..]), Some(&foreign_node)] {
+        let mut caller =
+            Caller::connect(&cluster.address(1), 1, &cluster.read("web"), own).unwrap();
+        assert!(is_closed(caller.exchange(FORWARD)));
+    }
+    cluster.as_peer(1, 1).exchange(FORWARD).unwrap();
+    cluster.verify();
+}
+
+#[test]
+fn neither_a_client_nor_an_operator_can_send_a_key_command() {
+    let cluster = Cluster::of(1);
+    let (before, key) = (lock_version(&cluster), UnlockKey::generate().unwrap());
+    let request = ClusterRequest::set_lock(LockRecord::locked(1, &key));
+    let command = ClusterCommand::new("thief", request).unwrap();
+    // The third variant is `Keys` of the log's commands, and `Forward` of a node's calls.
+    let frames = [postcard::to_stdvec(&(2_u8, command)).unwrap(), vec![2, 3, 1, 2, 3]];
+    for (name, frame) in
+        ["web", "alice"].iter().flat_map(|name| frames.iter().map(move |it| (name, it)))
+    {
+        let own = cluster.read(name);
+        // The frame may read as a harmless request of this role.
+        let _ = Caller::connect(&cluster.address(1), 1, &own, Some(&own)).unwrap().exchange(frame);
+    }
+    let leak = postcard::to_stdvec(&(4_u8, key.to_text().as_bytes())).unwrap();
+    assert!(is_closed(cluster.client.connect(1).unwrap().exchange(&leak)));
+    // The same caller with a node's certificate is told that the command is bad, and stops nothing either.
+    assert!(cluster.as_peer(1, 1).call::<()>(&(2_u8, &[1_u8, 2, 3][..])).is_err());
+    assert!(cluster.repeat("duties").contains("nothing is pending"));
+    assert_eq!(lock_version(&cluster), before);
+
+    let mut cluster = cluster;
+    cluster.kill(1);
+    cluster.start(1);
+    cluster.verify();
+}
+
+#[test]
+fn a_malformed_frame_ends_only_its_connection() {
+    let cluster = Cluster::of(1);
+    let mut other = cluster.client.connect(1).unwrap();
+    for own in [cluster.read("web"), cluster.read("alice"), cluster.identities[&1].clone()] {
+        let connect = || Caller::connect(&cluster.address(1), 1, &own, Some(&own)).unwrap();
+        for frame in [&[][..], &[200], &[0xff; 40], &[2, 9, 1], &[2, 0, 0], &[1; 100_000]] {
+            assert!(is_closed(connect().exchange(frame)), "{:?}", frame.first());
+            assert_eq!(other.ask(&Request::Peek("absent")).unwrap(), Some(None));
+        }
+        let mut caller = connect();
+        caller.0.write_all(&u32::MAX.to_le_bytes()).unwrap();
+        assert!(is_closed(caller.0.read_exact(&mut [0])));
+    }
+    for address in [cluster.address(1), cluster.probes(1)] {
+        let mut tcp = TcpStream::connect(address).unwrap();
+        let _ = tcp.write_all(&[0xfe; 20_000]).and_then(|()| tcp.read_to_end(&mut Vec::new()));
+    }
+    cluster.verify();
+}
+
+#[test]
+fn a_value_comes_back_as_it_was_stored_or_is_refused() {
+    let cluster = Cluster::of(1);
+    let put = |name: &str, value: &[u8]| {
+        cluster.run_with(&format!("put {name} --identity web"), value).status.success()
+    };
+    for value in ["", "\u{feff}é\r\n\0\u{1b}", &"x".repeat(64 << 10)] {
+        assert!(put("ключ", value.as_bytes()));
+        assert_eq!(cluster.run("get ключ --identity web").unwrap(), value);
+    }
+    for value in [&b"\xff"[..], &[b'x'; (64 << 10) + 1], &vec![b'x'; 2 << 20]] {
+        assert!(!put("refused", value) && cluster.run("get refused --identity web").is_none());
+    }
+    assert!(!put(&"x".repeat(257), b""));
+    cluster.verify();
+}
+
+#[test]
+fn a_revoked_client_is_refused_until_it_has_a_new_certificate() {
+    let cluster = Cluster::of(2);
+    cluster.run("issue client-batch old").unwrap();
+    let is_refused = |file| {
+        let own = cluster.read(file);
+        let connect = |id| Caller::connect(&cluster.address(id), id, &own, Some(&own)).unwrap();
+        [1, 2].map(|id| is_closed(connect(id).ask(&Request::Peek(""))))
+    };
+    assert_eq!(is_refused("old"), [false; 2]);
+    cluster.repeat("revoke client-batch");
+    cluster.run("issue client-batch new").unwrap();
+    assert_eq!(["old", "new"].map(is_refused), [[true; 2], [false; 2]]);
+    cluster.verify();
+}
+
+#[test]
+fn an_operators_slips_are_refused_and_change_nothing() {
+    let mut cluster = Cluster::of(3);
+    cluster.run("new-ca other").unwrap();
+    let files = ["ca", "key.0", "web"].map(|name| cluster.read(name));
+    let found = cluster.run_with(&format!("found {} key.0", cluster.front(1)), b"").stdout;
+    for input in [&found[..], &found[..100], b""] {
+        assert!(!cluster.run_with("create machines/1", input).status.success());
+    }
+    let [absent, moved] =
+        [cluster.front(7), cluster.front(3).replace("3@", "2@")].map(|it| format!("add {it}"));
+    let slips = "new-ca ca,new-key key.0,issue client-web web,issue node-9 file,issue root file,\
+        issue client-a file --ca web,invite 2,invite 4 --ca other,renew 1 --ca other,remove 7,revoke node-2,\
+        revoke operator-alice,leak key.0,leak ca,status --identity web,get a,backup ca";
+    for line in slips.split(',').chain([&*absent, &moved]) {
+        assert!(cluster.run(line).is_none(), "{line}");
+    }
+    assert_eq!(["ca", "key.0", "web"].map(|name| cluster.read(name)), files);
+
+    let [leader, up, down] = cluster.by_role();
+    cluster.kill(down);
+    assert!(cluster.run("status").is_none());
+    assert!(cluster.run(&format!("remove {up} {}", cluster.only(leader))).is_none());
+    cluster.await_writes();
+    cluster.start(down);
+    assert_eq!(cluster.repeat("status").matches('@').count(), 9);
+    assert_eq!(cluster.do_duties(|_, _| ()), [""; 0]);
+    cluster.verify();
+}

@@ -1,0 +1,165 @@
+//! The life of a cluster, as its README tells it.
+
+use std::io::Write;
+use std::process::{Command, Stdio};
+use std::thread;
+
+use nix::sys::signal::Signal;
+
+use crate::caller::{Caller, FORWARD, is_closed};
+use crate::cluster::{Cluster, PROGRAM, http, new_host};
+use crate::until;
+
+impl Cluster {
+    /// Calls the node `id` with the first certificate of the node `other`.
+    pub(crate) fn as_peer(&self, id: u64, other: u64) -> Caller {
+        let identity = &self.identities[&other];
+        Caller::connect(&self.address(id), id, identity, Some(identity)).unwrap()
+    }
+
+    #[track_caller]
+    pub(crate) fn assert_refuses(&self, id: u64, other: u64) {
+        assert!(is_closed(self.as_peer(id, other).exchange(FORWARD)), "{id} accepts {other}");
+    }
+
+    /// Returns `true` if a stopped node starts with the unlock key of this number.
+    fn opens(&mut self, id: u64, key: u32) -> bool {
+        self.spawn(id, std::fs::File::open(self.path(&format!("key.{key}"))).unwrap());
+        let mut has_exited = false;
+        until(|| {
+            has_exited = self.running.get_mut(&id).unwrap().try_wait().unwrap().is_some();
+            has_exited || std::net::TcpStream::connect(self.address(id)).is_ok()
+        });
+        self.kill(id);
+        !has_exited
+    }
+}
+
+#[test]
+fn the_demo_reads_what_it_wrote() {
+    let mut demo = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/demo"));
+    let output = demo.env("KV_SERVER", PROGRAM).env("KV_HOST", new_host()).output().unwrap();
+    let (text, errors) =
+        (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{text}{errors}");
+    assert_eq!(text.lines().filter(|line| line.starts_with("written ")).count(), 2, "{text}");
+}
+
+#[test]
+fn no_write_is_lost_when_the_leader_or_all_nodes_are_killed() {
+    let mut cluster = Cluster::of(3);
+    let leader = cluster.leader();
+    cluster.kill(leader);
+    cluster.await_writes();
+    cluster.start(leader);
+    cluster.await_writes();
+    (1..=3).for_each(|id| cluster.signal(id, Signal::SIGKILL));
+    (1..=3).for_each(|id| cluster.kill(id));
+    (1..=3).for_each(|id| cluster.start(id));
+    cluster.verify();
+}
+
+#[test]
+fn the_probes_answer_from_the_locked_node_to_the_running_cluster() {
+    let mut cluster = Cluster::of(2);
+    cluster.signal(2, Signal::SIGTERM);
+    assert!(cluster.running.remove(&2).unwrap().wait().unwrap().success());
+    let codes = |cluster: &Cluster, id| {
+        ["/ready", "/live", "/metrics", "/"]
+            .map(|path| http(&cluster.probes(id), path).map_or(0, |it| it.0))
+    };
+    until(|| codes(&cluster, 1) == [503, 200, 200, 404]);
+    cluster.spawn(2, Stdio::piped());
+    until(|| codes(&cluster, 2) == [503, 200, 200, 404]);
+    assert!(http(&cluster.probes(2), "/metrics").unwrap().1.contains("{kind=\"closed\"} 1\n"));
+    let key = cluster.read("key.0");
+    cluster.running.get_mut(&2).unwrap().stdin.take().unwrap().write_all(&key).unwrap();
+    until(|| [1, 2].map(|id| codes(&cluster, id)) == [[200, 200, 200, 404]; 2]);
+    cluster.verify();
+}
+
+#[test]
+fn after_a_leak_every_node_refuses_the_old_certificates_also_after_a_restart() {
+    let mut cluster = Cluster::of(3);
+    let thieves = [1, 2, 3].map(|id| {
+        let mut thief = cluster.as_peer(id, 1);
+        thief.exchange(FORWARD).unwrap();
+        thread::spawn(move || until(|| is_closed(thief.exchange(FORWARD))))
+    });
+    // It misses the leak, and the new certificates of the others.
+    cluster.kill(3);
+    let key = cluster.new_key();
+    cluster.change(&format!("leak {key}"));
+    assert!(!thieves[0].is_finished() && !thieves[1].is_finished());
+    for id in [1, 2] {
+        cluster.repeat(&format!(
+            "renew {id} --nodes 1@{},2@{}",
+            cluster.address(1),
+            cluster.address(2)
+        ));
+    }
+    thieves.into_iter().for_each(|thief| thief.join().unwrap());
+    cluster.as_peer(1, 3).exchange(FORWARD).unwrap();
+    cluster.start_with(3, 0);
+    let done = cluster.do_duties(|cluster, command| {
+        // No old certificate may see the last key.
+        for id in (1..=3).filter(|_| command.starts_with("rotate")) {
+            (1..=3).for_each(|other| cluster.assert_refuses(id, other));
+        }
+    });
+    assert_eq!(done, ["renew 3", "rotate FILE", "confirm FILE"]);
+
+    (1..=3).for_each(|id| cluster.kill(id));
+    for id in 1..=3 {
+        assert!(!cluster.opens(id, 0) && !cluster.opens(id, 1));
+        // Alone, so that no leader can tell it.
+        cluster.start(id);
+        (1..=3).for_each(|other| cluster.assert_refuses(id, other));
+        cluster.kill(id);
+    }
+    (1..=3).for_each(|id| cluster.start(id));
+    cluster.invite(4);
+    cluster.assert_refuses(4, 2);
+    cluster.add(4);
+    cluster.verify();
+}
+
+#[test]
+fn a_removed_leader_is_refused_and_holds_up_no_rotation() {
+    let mut cluster = Cluster::of(3);
+    let [leader, first, second] = cluster.by_role();
+    cluster.repeat(&format!("remove {leader}"));
+    *cluster.client.members.lock().unwrap() = vec![first, second];
+    let key = cluster.new_key();
+    cluster.change(&format!("rotate {key}"));
+    assert_eq!(cluster.do_duties(|_, _| ()), ["confirm FILE"]);
+    [first, second].into_iter().for_each(|id| cluster.assert_refuses(id, leader));
+    assert!(cluster.run(&format!("invite {leader}")).is_none());
+    cluster.kill(first);
+    assert!(!cluster.opens(first, 0));
+    cluster.start(first);
+    cluster.verify();
+}
+
+#[test]
+fn a_restore_has_every_write_from_before_the_backup_and_refuses_the_old_nodes() {
+    let mut cluster = Cluster::of(2);
+    let before = cluster.client.acknowledged.lock().unwrap().clone();
+    cluster.repeat("backup machines/backup");
+    cluster.await_writes();
+    (1..=2).for_each(|id| cluster.kill(id));
+    let key = cluster.new_key();
+    cluster.create(4, &format!("restore {} machines/backup key.0 {key}", cluster.front(4)));
+    assert!(!cluster.opens(4, 0));
+    *cluster.client.acknowledged.lock().unwrap() = before;
+    *cluster.client.members.lock().unwrap() = vec![4];
+    cluster.start(4);
+    for id in [5, 6] {
+        cluster.invite(id);
+        cluster.add(id);
+    }
+    (4..=6).for_each(|id| cluster.assert_refuses(id, 1));
+    // `duties` forwards a command, for which the joiners need the restored node's address.
+    assert_eq!(cluster.do_duties(|_, _| ()), [""; 0]);
+    cluster.verify();
+}

@@ -1,0 +1,25 @@
+//! Runs the real processes on loopback, beside a client that writes throughout.
+//!
+//! Each test has addresses of its own, which only Linux routes to loopback unasked.
+#![cfg(all(test, target_os = "linux"))]
+
+mod caller;
+mod cluster;
+mod guards;
+mod life;
+mod link;
+mod nemesis;
+mod prometheus;
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// Waits for a condition. The limit only ends a test that has failed.
+#[track_caller]
+fn until(mut holds: impl FnMut() -> bool) {
+    let begun = Instant::now();
+    while !holds() {
+        assert!(begun.elapsed() < Duration::from_secs(180), "it never came true");
+        thread::sleep(Duration::from_millis(50));
+    }
+}
