@@ -244,7 +244,7 @@ async fn a_new_cluster_begins_with_a_backup() {
     let me = Identity::new("prod", "m4").unwrap();
     let keys = Keyring::create(at("/keys"), &me, protector, &[]).unwrap();
     let store = Store::create(at("/log"), &keys, Options::new("raft")).unwrap();
-    restore::<Types>(&store, 4, openraft::BasicNode::default(), &state).unwrap();
+    restore::<Types>(&store, 4, openraft::BasicNode::new("m4:7000"), &state).unwrap();
     drop((store, keys));
     let mut managers = vec![start(&disk.after_kill(), 4, &[key(1)], &network).await];
     maintain(&managers).await;

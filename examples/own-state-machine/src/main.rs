@@ -134,7 +134,7 @@ async fn main() -> Result {
     let fifth = UnlockKey::generate()?;
     let backup = StoreBackup::open(&path)?.unlock(&fourth)?;
     operator::restore(
-        5,
+        (5, "m5:7000"),
         &cluster.dir(5)?,
         &cluster.anchor(5),
         backup,

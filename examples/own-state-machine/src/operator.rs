@@ -19,9 +19,9 @@ pub fn create(dir: &NodeDir, anchor_path: &Path, protector: Protector, tls_key: 
     Ok(())
 }
 
-/// Makes the first node of a restored cluster.
+/// Makes the first node of a restored cluster. The nodes that join will call it at `address`.
 pub fn restore(
-    id: u64,
+    (id, address): (u64, &str),
     dir: &NodeDir,
     anchor_path: &Path,
     backup: VerifiedBackup,
@@ -29,7 +29,7 @@ pub fn restore(
     tls_key: &[u8],
 ) -> Result {
     let create = |protector| Ok((dir.create(protector, &[("tls-key", tls_key)])?, Rows::default()));
-    let address = BasicNode::default();
+    let address = BasicNode::new(address);
     let (store, _) = restore_with::<Types, _>(backup, Some(new_key), id, address, create)?;
     FileAnchor::create(anchor_path)?;
     dir.enroll(store.keyring(), "key-service")?;
