@@ -70,7 +70,7 @@ pub(crate) enum Command {
     Renew { id: u64 },
     /// Revokes all certificates that a client or another operator has now, for good.
     Revoke { name: String },
-    /// Writes a backup on the machine of the first node that answers.
+    /// Writes a backup on the machine of the first node that answers. It replaces an earlier backup at that path, for good.
     Backup { path: PathBuf },
     /// Stores the text on the standard input under a name.
     Put { name: String },

@@ -7,7 +7,7 @@ use crate::Result;
 use crate::node::{Node, in_time};
 use crate::rows::Command;
 
-const MAX_KEY: usize = 256;
+const MAX_NAME: usize = 256;
 /// An entry must reach a follower within an append's timeout of 112 ms. This takes 13 ms at 40 Mbit/s.
 const MAX_VALUE: usize = 64 << 10;
 
@@ -20,18 +20,21 @@ pub(crate) enum Request {
     Peek(String),
 }
 
-/// Returns a value that was asked for, or the outer `None` if only the leader can answer.
+/// Returns a value that was asked for, or the outer `None` if another node must answer.
 pub(crate) async fn answer(node: &Node, request: Request) -> Result<Option<Option<String>>> {
-    let value = |key| Ok(Some(node.rows.lock().values.get(&key).cloned()));
+    let value = |name| Ok(Some(node.rows.lock().values.get(&name).cloned()));
     match request {
-        Request::Put(key, value) if key.len() > MAX_KEY || value.len() > MAX_VALUE => {
-            Err("a key has at most 256 bytes, and a value 64 KiB".into())
+        Request::Peek(name) => value(name),
+        _ if !node.dir.health().is_ready() => Ok(None),
+        Request::Put(name, value) if name.len() > MAX_NAME || value.len() > MAX_VALUE => {
+            Err("a name has at most 256 bytes, and a value 64 KiB".into())
         }
-        Request::Put(key, value) => Ok(node.write(Command::Put(key, value)).await?.map(|()| None)),
-        Request::Get(key) => {
+        Request::Put(name, value) => {
+            Ok(node.write(Command::Put(name, value)).await?.map(|()| None))
+        }
+        Request::Get(name) => {
             let leads = node.manager.raft().ensure_linearizable(ReadPolicy::ReadIndex);
-            if in_time(leads).await?.is_ok() { value(key) } else { Ok(None) }
+            if in_time(leads).await?.is_ok() { value(name) } else { Ok(None) }
         }
-        Request::Peek(key) => value(key),
     }
 }

@@ -39,7 +39,7 @@ pub(crate) async fn create(path: &Path) -> Result {
         invitation.or(Err("the input is not the output of `found`, `invite` or `restore`"))?;
     let (dir, own) = (node::describe(path, id)?, Credentials::new(identity.0.expose())?.holder);
     let attachments = [(ATTACHMENT, identity.0.expose())];
-    // A node does not start without this file, so it comes last.
+    // A node does not start without the cutoff for all nodes, so that comes last.
     let finish = |cutoffs: Cutoffs| node::revoked(path)?.add(&cutoffs);
     // The nodes of an earlier cluster may have certificates of the same CA.
     let earlier_nodes = Cutoffs::from([(ALL_NODES.to_owned(), own.issued)]);
@@ -60,13 +60,18 @@ pub(crate) async fn create(path: &Path) -> Result {
             finish(cutoffs)
         }
         Origin::Restore { address, backup, backup_key, new_key } => {
-            let backup = StoreBackup::open(backup)?.unlock(&backup_key.to_key()?)?;
+            let backup = StoreBackup::open(backup)?.unlock(&backup_key.to_key()?);
+            let backup = backup
+                .map_err(|error| format!("the backup does not open with its key file: {error}"))?;
             let create = |protector| {
                 let store = dir.create(protector, &attachments)?;
                 Ok((store, Rows::new(node::revoked(path).map_err(io::Error::other)?)))
             };
             let address = BasicNode::new(address);
             restore_with::<Types, _>(backup, Some(&new_key.to_key()?), id, address, create)?;
+            if node::revoked(path)?.cutoffs().contains_key(&own.name) {
+                return Err("the backup's cluster has used this id: remove the directory, and choose a new id".into());
+            }
             finish(earlier_nodes)
         }
     }

@@ -30,6 +30,8 @@ use create::{Invitation, Origin};
 use files::Secret;
 use orders::{Answer, Order};
 use remote::Remote;
+use revoked::Revoked;
+use tls::Credentials;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 type Result<T = (), E = Error> = std::result::Result<T, E>;
@@ -42,7 +44,10 @@ async fn main() -> ExitCode {
 }
 
 async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
-    let issue = |name: &str| authority::issue(ca.as_deref().ok_or("pass --ca")?, name);
+    let ca = || ca.as_deref().ok_or("pass --ca");
+    let issue = |name: &str| authority::issue(ca()?, name);
+    // For each client and operator, the cutoff that would revoke all its certificates.
+    let issued = || Revoked::beside(ca()?, ".issued");
     let remote = |role| Remote::new(identity.as_deref(), role, &nodes);
     let order = async |order| remote(Role::Operator)?.any::<Answer>(&order).await;
     let invite = |id, identity, origin| {
@@ -57,7 +62,11 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
         Command::Issue { name, .. } if Role::of(&name)? == Role::Node => {
             Err("a node gets its certificate from `found`, `invite`, `restore` or `renew`".into())
         }
-        Command::Issue { name, file } => files::create(&file, issue(&name)?.expose()),
+        Command::Issue { name, file } => {
+            let identity = issue(&name)?;
+            issued()?.add(&[(name, authority::now()? + 1)].into())?;
+            files::create(&file, identity.expose())
+        }
         Command::Found { node, key_file } => {
             let origin =
                 Origin::Found { address: node.address, key: Secret::unlock_key(&key_file)? };
@@ -65,7 +74,9 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
         }
         Command::Invite { id } => {
             let identity = issue(&node_name(id))?;
-            if !remote(Role::Operator)?.ca_matches(identity.expose())? {
+            if Credentials::new(identity.expose())?.ca
+                != remote(Role::Operator)?.tls.credentials().ca
+            {
                 return Err("--ca is not the CA of your --identity".into());
             }
             let Answer::Invited { lock_record, cutoffs } = order(Order::Invite(id)).await? else {
@@ -87,7 +98,9 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
             let again = |error| {
                 format!("node {id} is no member, but not yet revoked, so repeat this: {error}")
             };
-            Ok(order(Order::Forget(id)).await.map(drop).map_err(again)?)
+            order(Order::Forget(id)).await.map_err(again)?;
+            // Or a list of nodes that still has it would get it the next unlock key.
+            remote(Role::Operator)?.tls.revoked.add(&[(node_name(id), u64::MAX)].into())
         }
         Command::Status => ask_all(&remote(Role::Operator)?, &Order::Status).await,
         Command::Duties => ask_all(&remote(Role::Operator)?, &Order::Duties).await,
@@ -107,7 +120,9 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
             confirm_revocation(&remote).await
         }
         Command::Revoke { name } => {
-            order(Order::Revoke(name, authority::now()?)).await?;
+            let why = "`issue` has not given out this name; for a node, use `renew` or `remove`";
+            let last = *issued()?.cutoffs().get(&name).ok_or(why)?;
+            order(Order::Revoke(name, last.max(authority::now()?))).await?;
             confirm_revocation(&remote(Role::Operator)?).await
         }
         Command::Backup { path } => match order(Order::Backup(path)).await? {
@@ -149,7 +164,10 @@ async fn ask_all(remote: &Remote, order: &Order) -> Result {
 
 /// A node lists its duties only once it has applied all that is committed, which includes the revocation.
 async fn confirm_revocation(remote: &Remote) -> Result {
-    let accepts =
-        |error| format!("it is revoked, but {error}, and those accept it until they catch up");
+    let accepts = |error| {
+        format!(
+            "the old certificate is revoked, so do not repeat this; but {error}, and those accept it until they catch up"
+        )
+    };
     Ok(ask_all(remote, &Order::Duties).await.map_err(accepts)?)
 }

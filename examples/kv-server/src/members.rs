@@ -9,6 +9,7 @@ use openraft::{BasicNode, ChangeMembers, RaftMetrics};
 use crate::Result;
 use crate::authority::node_name;
 use crate::node::Node;
+use crate::revoked::ALL_NODES;
 use crate::rows::Types;
 
 fn metrics(node: &Node) -> RaftMetrics<Types> {
@@ -21,6 +22,15 @@ pub(crate) fn leads(node: &Node) -> bool {
 
 pub(crate) fn address(node: &Node, id: u64) -> Option<String> {
     metrics(node).membership_config.membership().get_node(&id).map(|it| it.addr.clone())
+}
+
+/// Returns the ids that may have a valid certificate, although they are no members.
+pub(crate) fn strays(node: &Node) -> Vec<u64> {
+    let cutoffs = node.tls.revoked.cutoffs();
+    let valid =
+        cutoffs.iter().filter(|(_, at)| Some(*at) >= cutoffs.get(ALL_NODES) && **at < u64::MAX);
+    let ids = valid.filter_map(|(name, _)| name.strip_prefix("node-")?.parse().ok());
+    ids.filter(|id| address(node, *id).is_none()).collect()
 }
 
 /// Returns this node's role, and the members.
@@ -37,6 +47,14 @@ pub(crate) async fn add(node: &Node, id: u64, address: String) -> Result {
     let raft = node.manager.raft();
     if self::address(node, id).is_some_and(|known| known != address) {
         return Err("this id is a member at another address".into());
+    }
+    // Only now does anyone need the first node's address, and a joiner could not say that it is wrong.
+    let own = self::address(node, node.id).unwrap_or_default();
+    if let Err(error) = node.tls.clone().connect(node.id, own.clone()).await {
+        return Err(format!(
+            "the leader is not at the address {own}, with which it was created: {error}"
+        )
+        .into());
     }
     // Otherwise a wrong address would become a member, for which each key change waits.
     let reached = node.tls.clone().connect(id, address.clone()).await;

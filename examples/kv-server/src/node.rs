@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use nodeseal::keyring::Way;
+use nodeseal::keyring::{Way, WayError};
 use nodeseal::{Identity, NodeDir};
 use nodeseal_openraft10::{config, unlock};
 use openraft::Config;
@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::authority::node_name;
 use crate::peers::{Manager, Network};
-use crate::revoked::{Revoked, merge};
+use crate::revoked::{ALL_NODES, Revoked, merge};
 use crate::rows::{Command, Rows};
 use crate::tls::{Credentials, Tls};
 use crate::{Result, files};
@@ -47,11 +47,17 @@ pub(crate) struct Node {
 impl Node {
     /// The TLS key is in the key file, so the node unlocks before it builds its network.
     pub(crate) async fn start(path: &Path, id: u64, dir: NodeDir, key: Way) -> Result<Self> {
-        let keyring = unlock(&dir, Some(key)).await?;
+        let keyring = unlock(&dir, Some(key)).await.map_err(|error| match error {
+            WayError::Wrong => {
+                "wrong key: a node that was down needs the unlock key of its last run".to_owned()
+            }
+            error => error.to_string(),
+        })?;
         let identity = keyring.attachment(ATTACHMENT).ok_or("the key file has no TLS key")?;
         let revoked = revoked(path)?;
-        if revoked.cutoffs().is_empty() {
-            let why = "the file is missing or empty: copy it from another node";
+        if !revoked.cutoffs().contains_key(ALL_NODES) {
+            let why = "it is missing or incomplete: if `create` has failed, remove the directory and repeat \
+ that; otherwise copy this file from another node";
             return Err(files::at(&path.join("revoked"), why).into());
         }
         let tls = Tls::new(Credentials::new(identity.expose())?, revoked.clone());

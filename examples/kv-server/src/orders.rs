@@ -1,6 +1,6 @@
 //! What operators may ask.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nodeseal::cluster::{Duty, KeyIntent};
@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
 use tokio::time::sleep;
 
-use crate::authority::{Role, node_name};
+use crate::authority::{node_name, now};
 use crate::files::Secret;
 use crate::node::{ATTACHMENT, Node, in_time};
-use crate::revoked::Cutoffs;
+use crate::revoked::{ALL_NODES, Cutoffs};
 use crate::rows::Command;
 use crate::tls::Credentials;
 use crate::{Result, members};
@@ -41,7 +41,7 @@ pub(crate) enum Answer {
     Invited { lock_record: Secret, cutoffs: Cutoffs },
 }
 
-/// Returns `None` if only the leader can answer. `by` names the operator, for the audit files.
+/// Returns `None` if another node must answer. `by` names the operator, for the audit files.
 pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option<Answer>> {
     let (manager, text) = (&node.manager, |text: String| Ok(Some(Answer::Text(text))));
     let change = async |intent| manager.change_keys(by, &intent).await.map(drop);
@@ -51,32 +51,51 @@ pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option
     };
     match order {
         Order::Status => {
-            return text(format!("{}\n{}", members::describe(node), node.dir.health()));
+            let health = node.dir.health().to_string();
+            let pending = |line: &str| line.starts_with("action_pending");
+            let mut lines = Vec::from_iter(
+                health
+                    .lines()
+                    .map(|it| if pending(it) { "action_pending: see `duties`" } else { it }),
+            );
+            lines.dedup();
+            return text(format!("{}\n{}", members::describe(node), lines.join("\n")));
         }
         Order::Duties => {
             in_time(manager.sync()).await??;
             let lines = manager.duties().await?.into_iter().map(|it| advice(node.id, &it));
-            return text(Vec::from_iter(lines).join("\n"));
+            let strays = members::strays(node).into_iter();
+            let strays = strays.map(|id| {
+                format!("node {id} has a certificate, but is no member: `add` or `remove` it")
+            });
+            return text(Vec::from_iter(strays.chain(lines)).join("\n"));
         }
+        Order::Renew(identity) => renew(node, identity).await?,
+        _ if !node.dir.health().is_ready() => return Ok(None),
         Order::Rotate(key) => change(KeyIntent::rotate(&key.to_key()?)).await?,
         Order::Confirm(key) => change(KeyIntent::confirm(&key.to_key()?)).await?,
         Order::Leak(key) => change(KeyIntent::leak(&key.to_key()?)).await?,
-        Order::Renew(identity) => renew(node, identity).await?,
+
         Order::Backup(path) => {
             let path = std::path::absolute(path)?;
+            if !path.parent().is_some_and(Path::is_dir) {
+                return Err("the backup's directory does not exist on this node's machine".into());
+            }
             manager.backup_without_attachments(&path).await?;
             return text(format!("node {} has written {}", node.id, path.display()));
         }
         _ if !members::leads(node) => return Ok(None),
         Order::Invite(id) => {
             in_time(manager.sync()).await??;
-            let cutoffs = node.tls.revoked.cutoffs();
+            let (name, cutoffs) = (node_name(id), node.tls.revoked.cutoffs());
             // A member that came back with an empty directory could vote twice.
-            if members::address(node, id).is_some()
-                || cutoffs.get(&node_name(id)) == Some(&u64::MAX)
+            if cutoffs.contains_key(&name) && !members::strays(node).contains(&id)
+                || members::address(node, id).is_some()
             {
                 return Err("this id is or was a member's: choose a new one".into());
             }
+            // This revokes nothing new. It records the id, so that a node which never joins is not forgotten.
+            revoke(name, cutoffs.get(ALL_NODES).copied().unwrap_or(0)).await?;
             let record = manager.view().lock_record().ok_or("the cluster is not locked")?.encode();
             return Ok(Some(Answer::Invited { lock_record: Secret(record), cutoffs }));
         }
@@ -94,10 +113,8 @@ pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option
             revoke(node_name(id), u64::MAX).await?;
             members::forget(node, id).await?;
         }
-        Order::Revoke(name, _) if name == by || Role::of(&name)? == Role::Node => {
-            return Err(
-                "name a client or another operator: for a node, use `renew` or `remove`".into()
-            );
+        Order::Revoke(name, _) if name == by => {
+            return Err("another operator must revoke your certificate".into());
         }
         Order::Revoke(name, before) => revoke(name, before).await?,
     }
@@ -108,9 +125,11 @@ pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option
 async fn renew(node: &Node, identity: Secret) -> Result {
     let (old, new) = (node.tls.credentials(), Credentials::new(identity.0.expose())?);
     let holder = new.holder.clone();
-    if new.ca != old.ca || holder.name != old.holder.name || holder.issued <= old.holder.issued {
+    // No later certificate could revoke one from the future.
+    let in_order = old.holder.issued + 1..now()? + 3_600_000_000;
+    if new.ca != old.ca || holder.name != old.holder.name || !in_order.contains(&holder.issued) {
         return Err(
-            "the certificate is another CA's or node's, or older: check --ca and the clock".into(),
+            "the certificate is another CA's or node's, or has a wrong time: check --ca and your clock".into(),
         );
     }
     block_in_place(|| {
@@ -136,6 +155,10 @@ fn advice(id: u64, duty: &Duty) -> String {
             format!("{duty}: kv-server new-key FILE, and kv-server rotate FILE")
         }
         Duty::ConfirmUnlockKey => format!("{duty}: kv-server confirm FILE"),
+        Duty::AwaitManagers(nodes) => {
+            let names = String::from_iter(nodes.iter().map(|node| format!(" {node}")));
+            format!("wait for these nodes, and start or `remove` any that are down:{names}")
+        }
         _ => duty.to_string(),
     }
 }

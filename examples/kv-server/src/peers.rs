@@ -63,9 +63,12 @@ pub(crate) async fn serve(manager: &Manager, from: &mut Connection) -> Result {
                 snapshot.receive(at, piece.expose()).await?;
                 at += piece.len() as u64;
             }
-            snapshot.finish(from.receive().await?).await?;
-            let installed = raft.install_full_snapshot(vote, Snapshot { meta, snapshot });
-            from.answer(async { Ok(installed.await?) }).await
+            let total = from.receive().await?;
+            let installed = async {
+                snapshot.finish(total).await?;
+                Ok(raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await?)
+            };
+            from.answer(installed).await
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Calling the nodes, as an operator or a client.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
@@ -41,7 +41,7 @@ impl FromStr for Member {
 }
 
 pub(crate) struct Remote {
-    tls: Tls,
+    pub(crate) tls: Tls,
     pub(crate) nodes: Vec<Member>,
 }
 
@@ -56,16 +56,8 @@ impl Remote {
             );
         }
         // The caller too must refuse a node's old certificate, or its thief could be sent the next unlock key.
-        let mut revoked = path.as_os_str().to_owned();
-        revoked.push(".revoked");
-        Ok(Self {
-            tls: Tls::new(own, Revoked::open(PathBuf::from(revoked))?),
-            nodes: nodes.to_vec(),
-        })
-    }
 
-    pub(crate) fn ca_matches(&self, identity: &[u8]) -> Result<bool> {
-        Ok(Credentials::new(identity)?.ca == self.tls.credentials().ca)
+        Ok(Self { tls: Tls::new(own, Revoked::beside(path, ".revoked")?), nodes: nodes.to_vec() })
     }
 
     async fn connect(&self, node: &Member) -> Result<Connection> {
@@ -82,7 +74,7 @@ impl Remote {
                     Err(error) => error,
                     Ok(mut to) => match to.call(call).await.map_err(|it| failed(node, &it))? {
                         Some(answer) => return Ok(answer),
-                        None => "it does not lead a majority".into(),
+                        None => "it is not ready, or not the leader".into(),
                     },
                 };
                 reasons += &format!("\n{}", failed(node, &why));

@@ -1,10 +1,11 @@
 //! The certificates that this machine refuses.
 //!
-//! A certificate revokes all earlier ones of its name. So a node that was down needs no news to accept a new certificate,
+//! A node's certificate revokes all earlier ones of its name. So a node that was down needs no news to accept a new certificate,
 //! and a replacement that was interrupted can be repeated.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::watch;
@@ -29,15 +30,20 @@ impl Revoked {
     pub(crate) fn open(path: PathBuf) -> Result<Self> {
         let mut cutoffs = Cutoffs::new();
         if path.try_exists()? {
-            for line in std::fs::read_to_string(&path).map_err(|it| files::at(&path, it))?.lines() {
-                let parts =
-                    line.split_once(' ').and_then(|(name, at)| Some((name, at.parse().ok()?)));
-                let (name, at) =
-                    parts.ok_or_else(|| files::at(&path, "a line is not a name and a time"))?;
-                cutoffs.insert(name.to_owned(), at);
+            let text = String::from_utf8_lossy(files::read(&path)?.expose()).into_owned();
+            let mut words = text.split_whitespace();
+            while let Some(name) = words.next() {
+                let at = words.next().and_then(|at| at.parse().ok());
+                let why = || files::at(&path, "a line is not a name and a time");
+                cutoffs.insert(name.to_owned(), at.ok_or_else(why)?);
             }
         }
         Ok(Self { path: Arc::new(Mutex::new(path)), cutoffs: watch::Sender::new(cutoffs) })
+    }
+
+    /// Opens the file that has the name of `path`, with `suffix` at its end.
+    pub(crate) fn beside(path: &Path, suffix: &str) -> Result<Self> {
+        Self::open([path.as_os_str(), suffix.as_ref()].join(OsStr::new("")).into())
     }
 
     pub(crate) fn cutoffs(&self) -> Cutoffs {

@@ -322,16 +322,12 @@ impl Cluster {
         format!("key.{}", self.key)
     }
 
-    /// Repeats a key change until it succeeds, or until the cluster says that an earlier attempt has.
-    pub(crate) fn change(&self, line: &str) {
-        let is_made = nodeseal::cluster::KeyRefusal::KeyInUse.to_string();
-        let mut attempts = 0;
-        until(|| {
-            let output = self.run_with(line, b"");
-            attempts += 1;
-            output.status.success()
-                || attempts > 1 && String::from_utf8_lossy(&output.stderr).contains(&is_made)
-        });
+    /// Checks that the program fails with a message of its own that has `part`.
+    #[track_caller]
+    pub(crate) fn assert_fails(&self, line: &str, input: &[u8], part: &str) {
+        let output = self.run_with(line, input);
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(1) && said.contains(part), "{line}: {said}");
     }
 
     /// Runs the commands that `duties` names until it names none, and returns them. `before` sees each of them first.
@@ -346,7 +342,7 @@ impl Cluster {
             before(self, command);
             let file =
                 if command == "rotate FILE" { self.new_key() } else { format!("key.{}", self.key) };
-            self.change(&command.replace("FILE", &file));
+            self.repeat(&command.replace("FILE", &file));
             done.push(command.to_owned());
             false
         });

@@ -38,7 +38,7 @@ fn a_caller_without_a_certificate_of_the_ca_is_refused() {
 
 #[test]
 fn neither_a_client_nor_an_operator_can_send_a_key_command() {
-    let cluster = Cluster::of(1);
+    let mut cluster = Cluster::of(1);
     let (before, key) = (lock_version(&cluster), UnlockKey::generate().unwrap());
     let request = ClusterRequest::set_lock(LockRecord::locked(1, &key));
     let command = ClusterCommand::new("thief", request).unwrap();
@@ -54,11 +54,11 @@ fn neither_a_client_nor_an_operator_can_send_a_key_command() {
     let leak = postcard::to_stdvec(&(4_u8, key.to_text().as_bytes())).unwrap();
     assert!(is_closed(cluster.client.connect(1).unwrap().exchange(&leak)));
     // The same caller with a node's certificate is told that the command is bad, and stops nothing either.
-    assert!(cluster.as_peer(1, 1).call::<()>(&(2_u8, &[1_u8, 2, 3][..])).is_err());
-    assert!(cluster.repeat("duties").contains("nothing is pending"));
+    let refused = cluster.as_peer(1, 1).call::<()>(&(2_u8, &[1_u8, 2, 3][..])).unwrap_err();
+    assert_eq!(refused.kind(), std::io::ErrorKind::Other);
+    assert_eq!(cluster.do_duties(|_, _| ()), [""; 0]);
     assert_eq!(lock_version(&cluster), before);
 
-    let mut cluster = cluster;
     cluster.kill(1);
     cluster.start(1);
     cluster.verify();
@@ -124,26 +124,59 @@ fn an_operators_slips_are_refused_and_change_nothing() {
     cluster.run("new-ca other").unwrap();
     let files = ["ca", "key.0", "web"].map(|name| cluster.read(name));
     let found = cluster.run_with(&format!("found {} key.0", cluster.front(1)), b"").stdout;
-    for input in [&found[..], &found[..100], b""] {
-        assert!(!cluster.run_with("create machines/1", input).status.success());
+    for (input, part) in [(&found[..], "exists"), (&found[..100], "input"), (b"", "input")] {
+        cluster.assert_fails("create machines/1", input, part);
     }
-    let [absent, moved] =
-        [cluster.front(7), cluster.front(3).replace("3@", "2@")].map(|it| format!("add {it}"));
-    let slips = "new-ca ca,new-key key.0,issue client-web web,issue node-9 file,issue root file,\
-        issue client-a file --ca web,invite 2,invite 4 --ca other,renew 1 --ca other,remove 7,revoke node-2,\
-        revoke operator-alice,leak key.0,leak ca,status --identity web,get a,backup ca";
-    for line in slips.split(',').chain([&*absent, &moved]) {
-        assert!(cluster.run(line).is_none(), "{line}");
+    for (line, part) in [
+        ("new-ca ca", "exists"),
+        ("new-key key.0", "exists"),
+        ("issue client-web web", "exists"),
+        ("issue node-9 file", "invite"),
+        ("issue root file", "name"),
+        ("issue client-a file --ca web", "new-ca"),
+        ("invite 2", " id "),
+        ("invite 4 --ca other", "--ca"),
+        ("renew 1 --ca other", "--ca"),
+        ("remove 7", " id"),
+        ("revoke node-2", "renew"),
+        ("revoke client-wbe", "name"),
+        ("revoke operator-alice", "operator"),
+        ("leak key.0", "in use"),
+        ("leak ca", "ca:"),
+        ("status --identity web", "--identity"),
+        ("get a", "--identity"),
+        ("backup ca", "backup"),
+        ("backup absent/file", "directory"),
+        (&format!("add {}", cluster.front(7)), "reach"),
+        (&format!("add {}", cluster.front(3).replace("3@", "2@")), "address"),
+    ] {
+        cluster.assert_fails(line, b"", part);
     }
     assert_eq!(["ca", "key.0", "web"].map(|name| cluster.read(name)), files);
 
-    let [leader, up, down] = cluster.by_role();
+    let [_, up, down] = cluster.by_role();
     cluster.kill(down);
     assert!(cluster.run("status").is_none());
-    assert!(cluster.run(&format!("remove {up} {}", cluster.only(leader))).is_none());
+    cluster.assert_fails(&format!("remove {up}"), b"", "majority");
     cluster.await_writes();
     cluster.start(down);
     assert_eq!(cluster.repeat("status").matches('@').count(), 9);
     assert_eq!(cluster.do_duties(|_, _| ()), [""; 0]);
     cluster.verify();
+}
+
+#[test]
+fn no_node_joins_a_founder_whose_address_is_wrong() {
+    let mut cluster = Cluster::of(1);
+    cluster.kill(1);
+    let found = cluster.run_with(&format!("found 5@{}:1 key.0", cluster.host), b"").stdout;
+    assert!(cluster.run_with("create machines/5", &found).status.success());
+    *cluster.client.members.lock().unwrap() = vec![5];
+    cluster.start(5);
+    cluster.invite(6);
+    cluster.assert_fails(
+        &format!("add {}", cluster.front(6)),
+        b"",
+        &format!("{}:1,", cluster.host),
+    );
 }

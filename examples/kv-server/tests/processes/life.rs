@@ -2,6 +2,7 @@
 
 use std::io::Write;
 use std::process::{Command, Stdio};
+use std::sync::atomic::Ordering::SeqCst;
 use std::thread;
 
 use nix::sys::signal::Signal;
@@ -89,14 +90,12 @@ fn after_a_leak_every_node_refuses_the_old_certificates_also_after_a_restart() {
     // It misses the leak, and the new certificates of the others.
     cluster.kill(3);
     let key = cluster.new_key();
-    cluster.change(&format!("leak {key}"));
+    cluster.repeat(&format!("leak {key}"));
+    let two = format!("--nodes 1@{},2@{}", cluster.address(1), cluster.address(2));
+    until(|| cluster.repeat(&format!("duties {two}")).matches("kv-server renew").count() == 2);
     assert!(!thieves[0].is_finished() && !thieves[1].is_finished());
     for id in [1, 2] {
-        cluster.repeat(&format!(
-            "renew {id} --nodes 1@{},2@{}",
-            cluster.address(1),
-            cluster.address(2)
-        ));
+        cluster.repeat(&format!("renew {id} {two}"));
     }
     thieves.into_iter().for_each(|thief| thief.join().unwrap());
     cluster.as_peer(1, 3).exchange(FORWARD).unwrap();
@@ -131,10 +130,11 @@ fn a_removed_leader_is_refused_and_holds_up_no_rotation() {
     cluster.repeat(&format!("remove {leader}"));
     *cluster.client.members.lock().unwrap() = vec![first, second];
     let key = cluster.new_key();
-    cluster.change(&format!("rotate {key}"));
+    cluster.repeat(&format!("rotate {key}"));
     assert_eq!(cluster.do_duties(|_, _| ()), ["confirm FILE"]);
     [first, second].into_iter().for_each(|id| cluster.assert_refuses(id, leader));
-    assert!(cluster.run(&format!("invite {leader}")).is_none());
+    cluster.assert_fails(&format!("invite {leader}"), b"", " id ");
+    cluster.assert_fails(&format!("status {}", cluster.only(leader)), b"", "revoked");
     cluster.kill(first);
     assert!(!cluster.opens(first, 0));
     cluster.start(first);
@@ -149,11 +149,16 @@ fn a_restore_has_every_write_from_before_the_backup_and_refuses_the_old_nodes() 
     cluster.await_writes();
     (1..=2).for_each(|id| cluster.kill(id));
     let key = cluster.new_key();
+    let old_id =
+        cluster.run_with(&format!("restore {} machines/backup key.0 {key}", cluster.front(2)), b"");
+    cluster.assert_fails("create machines/old-id", &old_id.stdout, " id");
     cluster.create(4, &format!("restore {} machines/backup key.0 {key}", cluster.front(4)));
     assert!(!cluster.opens(4, 0));
     *cluster.client.acknowledged.lock().unwrap() = before;
     *cluster.client.members.lock().unwrap() = vec![4];
     cluster.start(4);
+    cluster.await_writes();
+    cluster.assert_fails("invite 2", b"", " id ");
     for id in [5, 6] {
         cluster.invite(id);
         cluster.add(id);
@@ -161,5 +166,33 @@ fn a_restore_has_every_write_from_before_the_backup_and_refuses_the_old_nodes() 
     (4..=6).for_each(|id| cluster.assert_refuses(id, 1));
     // `duties` forwards a command, for which the joiners need the restored node's address.
     assert_eq!(cluster.do_duties(|_, _| ()), [""; 0]);
+    cluster.verify();
+}
+
+#[test]
+fn a_node_that_never_joins_is_a_duty_until_it_is_removed() {
+    let mut cluster = Cluster::of(1);
+    cluster.create(2, "invite 2");
+    assert!(cluster.repeat("duties").contains("node 2 "));
+    cluster.repeat("remove 2");
+    cluster.assert_refuses(1, 2);
+    assert_eq!(cluster.do_duties(|_, _| ()), [""; 0]);
+    cluster.verify();
+}
+
+#[test]
+fn commands_pass_over_a_node_that_is_cut_off_from_the_others() {
+    let mut cluster = Cluster::of(3);
+    let [leader, follower, cut_off] = cluster.by_role();
+    until(|| http(&cluster.probes(cut_off), "/ready").unwrap().0 == 200);
+    cluster.links[&cut_off].is_silent.store(true, SeqCst);
+    until(|| http(&cluster.probes(cut_off), "/ready").unwrap().0 == 503);
+    *cluster.client.members.lock().unwrap() = vec![cut_off, follower, leader];
+    let key = cluster.new_key();
+    let said = cluster.run_with(&format!("rotate {key}"), b"").stderr;
+    assert!(!said.starts_with(format!("error: node {cut_off}").as_bytes()));
+    cluster.repeat(&format!("rotate {key}"));
+    cluster.links[&cut_off].is_silent.store(false, SeqCst);
+    assert_eq!(cluster.do_duties(|_, _| ()), ["confirm FILE"]);
     cluster.verify();
 }

@@ -20,7 +20,7 @@ impl Cluster {
         };
         let before: Vec<_> = keys();
         thread::scope(|scope| {
-            let change = scope.spawn(|| self.change(line));
+            let change = scope.spawn(|| self.repeat(line));
             while keys() == before && !change.is_finished() {
                 thread::yield_now();
             }
@@ -75,7 +75,7 @@ fn a_joiner_gets_100_mib_at_40_mbits_also_if_the_link_goes_silent() {
     cluster.fill("large", 1630, 63 << 10);
     // This purges the log, so that a joiner needs the snapshot.
     let key = cluster.new_key();
-    cluster.change(&format!("rotate {key}"));
+    cluster.repeat(&format!("rotate {key}"));
     cluster.do_duties(|_, _| ());
     for (id, goes_silent) in [(2, false), (3, true)] {
         cluster.invite(id);

@@ -54,7 +54,7 @@ fn a_leak_raises_an_alert_which_its_last_duty_ends() {
     until(|| prometheus.count("nodeseal_ready == 1") == Some(3));
     until(|| prometheus.count(PENDING) == Some(0));
     let key = cluster.new_key();
-    cluster.change(&format!("leak {key}"));
+    cluster.repeat(&format!("leak {key}"));
     let done = cluster.do_duties(|_, _| until(|| prometheus.count(PENDING) == Some(3)));
     assert_eq!(done.len(), 5, "{done:?}");
     until(|| prometheus.count(PENDING) == Some(0));
