@@ -1,7 +1,9 @@
 //! Runs the real processes on loopback, beside a client that writes throughout.
 //!
 //! Each test has addresses of its own, which only Linux routes to loopback unasked.
-#![cfg(all(test, target_os = "linux"))]
+#![cfg(test)]
+#![cfg(target_os = "linux")]
+#![expect(clippy::unwrap_in_result, reason = "a test says that it failed by panicking")]
 
 mod caller;
 mod cluster;
