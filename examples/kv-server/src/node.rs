@@ -56,7 +56,7 @@ impl Node {
         let identity = keyring.attachment(ATTACHMENT).ok_or("the key file has no TLS key")?;
         let revoked = revoked(path)?;
         if !revoked.cutoffs().contains_key(ALL_NODES) {
-            let why = "it is missing or incomplete: if `create` has failed, remove the directory and repeat \
+            let why = "it is missing or incomplete: if `create` was interrupted, remove the directory and repeat \
  that; otherwise copy this file from another node";
             return Err(files::at(&path.join("revoked"), why).into());
         }

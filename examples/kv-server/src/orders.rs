@@ -75,7 +75,6 @@ pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option
         Order::Rotate(key) => change(KeyIntent::rotate(&key.to_key()?)).await?,
         Order::Confirm(key) => change(KeyIntent::confirm(&key.to_key()?)).await?,
         Order::Leak(key) => change(KeyIntent::leak(&key.to_key()?)).await?,
-
         Order::Backup(path) => {
             let path = std::path::absolute(path)?;
             if !path.parent().is_some_and(Path::is_dir) {
