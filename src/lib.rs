@@ -141,8 +141,6 @@ pub use key::{
 };
 #[doc(inline)]
 pub use keyring::{Keyring, Keyspace, LockPolicy, LockedKeyring, Opened, Protector, Status, Sweep};
-#[doc(hidden)]
-pub use node_dir::ManagerNews;
 pub use node_dir::{Alert, Health, NodeDir};
 #[doc(inline)]
 pub use store::Store;

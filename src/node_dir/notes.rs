@@ -9,20 +9,6 @@ use super::problem::Problem;
 use super::record::{Look, ManagerLook, Record, Test};
 use crate::store::{Handles, Store};
 
-/// What a manager has found. It is public for `nodeseal-raft`.
-#[doc(hidden)]
-#[expect(missing_debug_implementations, reason = "a derived one would count as public API")]
-pub enum ManagerNews<'a> {
-    /// Whether it hears from a leader, or leads a majority.
-    HasLeader(bool),
-    /// The texts of its duties.
-    Duties(Vec<String>),
-    /// A maintenance has succeeded, or the alert for its failure.
-    Maintained(Option<&'a Alert>),
-    /// The engine has ended, with an alert if it did so by itself.
-    Ended(Option<&'a Alert>),
-}
-
 impl NodeDir {
     /// Returns a clone for a manager. A node that it opens is not ready before the manager's first news, and that news
     /// counts only for the start that is current now. It is public for `nodeseal-raft`.
@@ -33,20 +19,33 @@ impl NodeDir {
         Self { has_manager: true, run, ..self.clone() }
     }
 
-    /// Records a manager's news. It is public for `nodeseal-raft`.
+    /// Records whether the manager hears from a leader, or leads a majority. It is public for `nodeseal-raft`.
     #[doc(hidden)]
-    pub fn note_manager(&self, news: ManagerNews<'_>) {
+    pub fn note_leader(&self, has: bool) {
+        self.note(|it| it.manager.get_or_insert_default().has_leader = Some((Instant::now(), has)));
+    }
+
+    /// Records the texts of the manager's duties. It is public for `nodeseal-raft`.
+    #[doc(hidden)]
+    pub fn note_duties(&self, texts: Vec<String>) {
+        self.note(|it| it.manager.get_or_insert_default().duties = Some((Instant::now(), texts)));
+    }
+
+    /// Records that the manager's maintenance has succeeded, or the alert for its failure. It is public for `nodeseal-raft`.
+    #[doc(hidden)]
+    pub fn note_maintained(&self, failure: Option<&Alert>) {
         self.note(|record| {
-            let manager = record.manager.get_or_insert_default();
-            match news {
-                ManagerNews::HasLeader(has) => manager.has_leader = Some((Instant::now(), has)),
-                ManagerNews::Duties(duties) => manager.duties = Some((Instant::now(), duties)),
-                ManagerNews::Maintained(failure) => record.set(Problem::MaintenanceFailed, failure),
-                ManagerNews::Ended(death) => {
-                    *manager = ManagerLook::default();
-                    record.set(Problem::RaftStopped, death);
-                }
-            }
+            record.manager.get_or_insert_default();
+            record.set(Problem::MaintenanceFailed, failure);
+        });
+    }
+
+    /// Records that the manager's engine has ended, with an alert if it did so by itself. It is public for `nodeseal-raft`.
+    #[doc(hidden)]
+    pub fn note_ended(&self, death: Option<&Alert>) {
+        self.note(|record| {
+            record.manager = Some(ManagerLook::default());
+            record.set(Problem::RaftStopped, death);
         });
     }
 

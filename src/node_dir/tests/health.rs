@@ -319,7 +319,7 @@ fn the_timers_of_an_earlier_start_change_nothing() {
     drop(store);
     let _store = start(&dir, None).unwrap();
     earlier.alert(Alert::Stopped(ErrorKind::Other.into()));
-    earlier.note_manager(ManagerNews::HasLeader(false));
+    earlier.note_leader(false);
     assert!(problems(&dir).is_empty());
 }
 
