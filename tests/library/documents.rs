@@ -40,9 +40,10 @@ fn missing<'a>(page: &'a str, sources: &str, paths: &[PathBuf]) -> Vec<&'a str> 
     let is_missing = |span: &&str| {
         let name = span.rsplit("::").next().unwrap();
         // Tests are named by sentences. Shorter names are also those of options and system calls.
-        let is_metric = name.starts_with("nodeseal_");
-        if consists_of(span, "_:") && name.matches('_').count() >= 3 && !is_metric {
-            return !sources.contains(&format!("fn {name}("));
+        if consists_of(span, "_:") && name.matches('_').count() >= 3 {
+            let is_metric = name.starts_with("nodeseal_");
+            let declared = if is_metric { format!("\"{name}\"") } else { format!("fn {name}(") };
+            return !sources.contains(&declared);
         }
         let is_file = consists_of(span, "_-./") && span.contains("tests") && span.ends_with(".rs");
         is_file && !paths.iter().any(|path| path.ends_with(span))
