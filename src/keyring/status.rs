@@ -139,15 +139,24 @@ impl Exposed {
 impl fmt::Display for Exposed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Dek(id) => write!(f, "DEK {id}")?,
-            Self::Attachment(name) => write!(f, "attachment {name}")?,
-            Self::EarlierDeks => f.write_str("key set of the earlier release")?,
-            Self::UnlockKey => f.write_str("slot of the unlock key")?,
-            Self::RecoveryKey => f.write_str("slot of a recovery key")?,
-            Self::Passphrases(count) => write!(f, "slots of {count} passphrases")?,
-            Self::Provider(name) => write!(f, "slot of the provider {name}")?,
+            Self::Dek(id) => write!(f, "DEK {id} was exposed: re-seal the data under it")?,
+            Self::Attachment(name) => write!(f, "attachment {name} was exposed: replace it")?,
+            Self::EarlierDeks => f.write_str(
+                "key set of the earlier release was exposed: re-seal the old data, and then drop those keys",
+            )?,
+            Self::UnlockKey => f.write_str("slot of the unlock key was exposed: change the unlock key")?,
+            Self::RecoveryKey => f.write_str("slot of a recovery key was exposed: replace that key")?,
+            Self::Passphrases(count) => write!(
+                f,
+                "slots of {count} passphrases were exposed: unlock once with each passphrase, or remove the slots"
+            )?,
+            Self::Provider(name) => write!(
+                f,
+                "slot of the provider {name} was exposed: enroll the provider again, or remove the slot if the \
+                 provider itself has leaked"
+            )?,
         }
-        write!(f, " was exposed; resolve this with {}", self.ended_by())
+        write!(f, "; a program does that with {}", self.ended_by())
     }
 }
 

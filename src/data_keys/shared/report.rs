@@ -73,7 +73,8 @@ impl fmt::Display for DatabaseDuty {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Repair => f.write_str(
-                "rows are newer than the restored keys: do not restart this node, and call repair on it",
+                "rows are newer than the restored keys: do not restart this node, and let it re-seal those \
+                 rows (SharedKeys::repair)",
             ),
             Self::ReplaceSlot(SlotStatus { provider: Some(name), .. }) => write!(
                 f,
@@ -83,8 +84,8 @@ impl fmt::Display for DatabaseDuty {
                 write!(f, "a leak exposed the slot {:?}: replace or remove it", slot.kind)
             }
             Self::KeepUnlockKey => f.write_str(
-                "two unlock keys are valid: give every node the new one, then apply \
-                 KeyChange::KeepUnlockKey",
+                "two unlock keys are valid: give every node the new one, then drop the old one \
+                 (KeyChange::KeepUnlockKey)",
             ),
             Self::ReviewRepair(record) => write!(
                 f,
@@ -93,15 +94,16 @@ impl fmt::Display for DatabaseDuty {
                 record.escape_debug()
             ),
             Self::Maintain => f.write_str(
-                "older DEKs are still in use: call maintain, and deal with the rows that it leaves",
+                "older DEKs are still in use: run the maintenance, and deal with the rows that it \
+                 leaves (SharedKeys::maintain)",
             ),
             Self::Migrate(label, count) => {
-                write!(f, "{label} has unsealed rows ({count}): call migrate")
+                write!(f, "{label} has unsealed rows ({count}): seal them (SharedKeys::migrate)")
             }
             Self::Unreadable(label, count) => write!(
                 f,
-                "{label} has rows that are damaged or under unknown DEKs ({count}): maintain lists \
-                 them; rescue them, take them from a backup, or delete them"
+                "{label} has rows that are damaged or under unknown DEKs ({count}): the maintenance \
+                 lists them; rescue them, take them from a backup, or delete them"
             ),
             Self::Orphans(label, count) => write!(
                 f,
@@ -112,7 +114,7 @@ impl fmt::Display for DatabaseDuty {
             Self::Enable(dek, tenant) => {
                 write!(f, "rows need the disabled DEK {dek}")?;
                 tenant.iter().try_for_each(|id| write!(f, " of tenant {}", id.escape_ascii()))?;
-                f.write_str(": unless they may be forged, enable it and call maintain")
+                f.write_str(": unless they may be forged, enable it and run the maintenance")
             }
             Self::ResealPlaces(names) => {
                 write!(f, "re-seal {}, then disable the retired DEKs", names.join(", "))
@@ -125,15 +127,17 @@ impl fmt::Display for DatabaseDuty {
             Self::Unmapped(label) => write!(
                 f,
                 "this node has no table for the label {label}, so it cannot re-seal those rows, or \
-                 disable or destroy a DEK: call maintain on a node that has all labels"
+                 disable or destroy a DEK: run the maintenance on a node that has all labels"
             ),
-            Self::Destroy(Duration::ZERO) => f.write_str("DEKs are disabled: call destroy"),
+            Self::Destroy(Duration::ZERO) => f.write_str("DEKs are disabled: destroy them (SharedKeys::destroy)"),
             Self::Destroy(wait) => {
-                write!(f, "DEKs are disabled: call destroy in {} h", wait.as_secs().div_ceil(3600))?;
+                let hours = wait.as_secs().div_ceil(3600);
+                write!(f, "DEKs are disabled: destroy them in {hours} h (SharedKeys::destroy)")?;
                 if wait.saturating_sub(WEEK).as_secs() >= 3600 {
                     f.write_str(
                         "; that is more than a week because a node's clock was ahead, or this one's is \
-                         behind: correct it, and after a week pass Permit::After(Duration::ZERO)",
+                         behind: correct it, and after a week destroy them without a further wait \
+                         (Permit::After(Duration::ZERO))",
                     )?;
                 }
                 Ok(())

@@ -59,8 +59,8 @@ fn an_exposure_says_what_is_exposed_and_what_ends_it() {
         (Exposed::Provider("tpm".to_owned()), "slot of the provider tpm", "renew_provider"),
     ] {
         let text = exposed.to_string();
-        let (found, advice) = text.split_once(" was exposed; resolve this with ").unwrap();
-        assert!(found == what && advice.contains(call), "{text}");
+        let (words, calls) = text.split_at(text.find(exposed.ended_by()).unwrap());
+        assert!(words.starts_with(what) && !words.contains("::") && calls.contains(call), "{text}");
     }
 }
 
