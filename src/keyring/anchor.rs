@@ -213,7 +213,7 @@ const FORMAT: &str = "nodeseal-anchor 1 ";
 const MAX: usize = FORMAT.len() + 21;
 
 impl FileAnchor {
-    /// Creates the file, for a key file that had no anchor yet.
+    /// Creates the file, for a key file that had no anchor yet. A restored node has such a key file, so give it a new path.
     ///
     /// # Errors
     ///

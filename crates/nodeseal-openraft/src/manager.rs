@@ -51,9 +51,10 @@ pub use types::ClusterTypes;
 /// # use openraft::{Config, RaftNetworkFactory};
 /// # openraft::declare_raft_types!(Types: D = ClusterCommand, R = ClusterOutcome, SnapshotData = SnapshotData);
 /// # use nodeseal::cluster::{Labels, Request};
-/// # async fn start<F>(config: Arc<Config>, network: F, store: nodeseal::Store)
+/// # async fn start<F>(config: Arc<Config>, network: F, dir: nodeseal::NodeDir)
 /// # -> Result<(), Box<dyn std::error::Error>> where F: RaftNetworkFactory<Types> + Forward<Types> + Clone {
-/// let manager = Manager::<Types, _>::start(1, config, network, store, "/var/lib/prod/audit.log").await?;
+/// let keyring = nodeseal_openraft::unlock(&dir, None).await?; // `None` asks the providers of the `NodeDir`
+/// let manager = Manager::<Types, _>::open(1, config, network, &dir, keyring).await?;
 /// // Give `manager.raft()` to the server here, and initialize the cluster if it is new.
 ///
 /// let request = Request::create_node(nodeseal::id::NodeId::new("w1")?, Labels::new(), None);
@@ -73,8 +74,17 @@ where
     C::Entry: EntryData<C>,
     F: RaftNetworkFactory<C> + Forward<C> + Clone,
 {
-    /// Starts the node `id` on its store, like [`Manager::open`], but leaves [`Manager::maintain`] to you. `audit` is the
-    /// path of its audit file, which is created on first start.
+    /// Starts the node `id` on a store that you have opened. Prefer [`Manager::open`]. `audit` is the path of the node's
+    /// audit file, which is created on first start.
+    ///
+    /// This call leaves the following to you:
+    ///
+    /// - Call [`Manager::maintain`] at once, after each change of the keys, and periodically. **Otherwise the node does not
+    ///   follow a new unlock key or a leak.**
+    /// - Watch openraft and [`Manager::duties`]. This manager raises no alert, and [`NodeDir::health`](nodeseal::NodeDir::health)
+    ///   does not see it.
+    /// - Rotate the DEK by age, test the providers and raise the anchor, unless the store came from
+    ///   [`NodeDir::open`](nodeseal::NodeDir::open).
     ///
     /// Only openraft may use the store. If [`Store::accepted`] is not empty, run
     /// [`Rejoin`](crate::Rejoin) first.
@@ -106,7 +116,7 @@ where
     F: RaftNetworkFactory<C> + Forward<C> + Clone,
 {
     /// Like [`Manager::start`], with your own state machine inside a [`WithKeys`]. It writes no key command by itself, so a
-    /// cluster that is migrating uses it in place of [`Manager::open_with`].
+    /// cluster that is migrating uses it in place of [`Manager::open_with`]. It leaves the same work to you as `start`.
     ///
     /// # Errors
     ///
@@ -273,12 +283,13 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     }
 
     /// Stops openraft and the maintenance, and records the audit file's position. The locks of the store, the key file
-    /// and the audit file are released soon after the last handle is dropped. Opening them
+    /// and the audit file are released soon afterward. Opening them
     /// again in this process [waits for that](nodeseal_raft::Log).
     ///
     /// These also keep the files after this call has returned `Ok`, so opening them can still fail:
     ///
     /// - A clone of the manager or of its keyring, and a job from [`Manager::run`] that has begun.
+    /// - A step of the [timers](nodeseal::NodeDir#timers) that has begun.
     /// - A snapshot that is being built, until [`Application::save`] returns.
     /// - A snapshot that is being sent to a member that is frozen, for up to openraft's `install_snapshot_timeout`.
     ///

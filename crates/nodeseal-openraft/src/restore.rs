@@ -14,12 +14,32 @@ use crate::convert;
 
 /// Fills an empty store with the state of a [backup](nodeseal::cluster::Backup), for a new cluster of the node `id` alone.
 ///
-/// Start a [`Manager`](crate::Manager) on it, and add the other managers with empty stores and new ids. See
-/// [`nodeseal_raft::machine::restore`] for the keyring.
+/// Drop the store, and start the node with [`Manager::open`](crate::Manager::open). Then add the other managers, with empty
+/// directories and new ids. A restored node needs a new [anchor](nodeseal::NodeDir::anchor).
+/// [`nodeseal_raft::machine::restore`] has the details.
 ///
 /// # Errors
 ///
 /// Fails like [`nodeseal_raft::machine::restore`].
+///
+/// # Examples
+///
+/// ```
+/// # use nodeseal::cluster::Backup;
+/// # use nodeseal::{NodeDir, Protector, UnlockKey};
+/// # use nodeseal_openraft::restore;
+/// # fn example<C: openraft::RaftTypeConfig<NodeId = u64>>(
+/// #     dir: NodeDir, backup_key: UnlockKey, address: C::Node,
+/// # ) -> nodeseal::Result<()> {
+/// let state = Backup::open("m1.backup")?.unlock(&backup_key)?;
+/// let protector = match state.lock_record() {
+///     Some(record) => Protector::lock_record(record),
+///     None => Protector::unlock_key(&backup_key),
+/// };
+/// restore::<C>(&dir.create(protector, &[])?, 7, address, &state)?; // `dir` is a `NodeDir`
+/// # Ok(())
+/// # }
+/// ```
 pub fn restore<C: RaftTypeConfig>(
     store: &Store,
     id: C::NodeId,
@@ -32,8 +52,10 @@ pub fn restore<C: RaftTypeConfig>(
 
 /// Creates the node `id`, as the only member of a new cluster, from the backup of a [`WithKeys`](crate::WithKeys).
 ///
-/// Pass the result to [`Manager::start_with`](crate::Manager::start_with), and let the other nodes join with empty
-/// directories. With a `new_key`, only that key opens the new cluster. With `None`, the backup's keys do.
+/// Drop the result, and start the node with [`Manager::open_with`](crate::Manager::open_with). Then let the other nodes join
+/// with empty directories. A restored node needs a new [anchor](nodeseal::NodeDir::anchor).
+///
+/// With a `new_key`, only that key opens the new cluster. With `None`, the backup's keys do.
 /// [`nodeseal_raft::machine::restore_with`] has the details.
 ///
 /// # Errors
@@ -43,17 +65,16 @@ pub fn restore<C: RaftTypeConfig>(
 /// # Examples
 ///
 /// ```
-/// # use nodeseal::store::{Options, StoreBackup};
-/// # use nodeseal::{Identity, Keyring, Store, UnlockKey};
+/// # use nodeseal::store::StoreBackup;
+/// # use nodeseal::{Identity, NodeDir, UnlockKey};
 /// # use nodeseal_openraft::{Application, restore_with};
 /// # fn restore<C: openraft::RaftTypeConfig<NodeId = u64>>(
 /// #     old_key: UnlockKey, new_key: UnlockKey, address: C::Node, empty: impl Application<Command = C::D>,
 /// # ) -> nodeseal::Result<()> {
 /// let backup = StoreBackup::open("m1.backup")?.unlock(&old_key)?;
-/// let (store, rows) = restore_with::<C, _>(backup, Some(&new_key), 7, address, |protector| {
-///     let keyring = Keyring::create("keys", &Identity::new("prod", "m7")?, protector, &[])?;
-///     Ok((Store::create("raft", &keyring, Options::new("raft"))?, empty))
-/// })?;
+/// let dir = NodeDir::new("/var/lib/m7", Identity::new("prod", "m7")?, |alert| eprintln!("{alert}"));
+/// let create = |protector| Ok((dir.create(protector, &[])?, empty));
+/// restore_with::<C, _>(backup, Some(&new_key), 7, address, create)?;
 /// # Ok(())
 /// # }
 /// ```

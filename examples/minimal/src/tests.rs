@@ -19,11 +19,11 @@ use nodeseal::keyring::Location;
 use nodeseal::secret::SecretKey;
 use nodeseal::store::Options;
 use nodeseal::{
-    Error, Identity, Keyring, LockPolicy, LockRecord, Opened, Protection, Protector, Store,
-    UnlockKey,
+    Error, Identity, Keyring, LockPolicy, LockRecord, NodeDir, Opened, Protection, Protector,
+    Store, UnlockKey,
 };
 use nodeseal_openraft::{ClusterCommand, ManagerError, restore, write_as_leader};
-use openraft::{Config, SnapshotPolicy};
+use openraft::{BasicNode, Config, SnapshotPolicy};
 use serde::Deserialize as _;
 use serde::de::value::{BytesDeserializer, Error as Undecoded};
 
@@ -226,7 +226,7 @@ async fn managers_keep_the_same_secrets_while_keys_change_and_one_is_down() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_cluster_begins_with_a_backup() {
+async fn a_new_cluster_begins_with_a_backup() -> crate::Result<()> {
     let (network, disk) = (Network::default(), SimFs::new());
     let first = start(&disk, 1, &[], &network).await;
     first.raft().initialize(BTreeSet::from([1])).await.unwrap();
@@ -238,22 +238,20 @@ async fn a_new_cluster_begins_with_a_backup() {
     drop(first);
 
     // On another node, which opens with the same unlock key.
-    let disk = SimFs::new();
-    let at = |dir| Location::on(Arc::new(disk.clone()), dir);
+    let at = Location::on(Arc::new(SimFs::new()), "/");
+    let dir = NodeDir::new(at, Identity::new("prod", "m4")?, drop);
     let protector = Protector::lock_record(state.lock_record().unwrap());
-    let me = Identity::new("prod", "m4").unwrap();
-    let keys = Keyring::create(at("/keys"), &me, protector, &[]).unwrap();
-    let store = Store::create(at("/log"), &keys, Options::new("raft")).unwrap();
-    restore::<Types>(&store, 4, openraft::BasicNode::new("m4:7000"), &state).unwrap();
-    drop((store, keys));
-    let mut managers = vec![start(&disk.after_kill(), 4, &[key(1)], &network).await];
+    let store = dir.create(protector, &[])?;
+    restore::<Types>(&store, 4, BasicNode::new("m4:7000"), &state)?;
+    drop(store);
+    let mut managers = vec![crate::start(4, &dir, &key(1), &network).await?];
     maintain(&managers).await;
     assert_eq!(managers[0].view().stats().secrets, 3);
 
     // And others join.
     managers.push(start(&SimFs::new(), 5, &[], &network).await);
     let raft = managers[0].raft();
-    raft.add_learner(5, openraft::BasicNode::default(), true).await.unwrap();
+    raft.add_learner(5, BasicNode::default(), true).await.unwrap();
     raft.change_membership(BTreeSet::from([4, 5]), false).await.unwrap();
     maintain(&managers).await;
     create(&managers[1], ["s3".to_owned()].into_iter()).await;
@@ -261,6 +259,7 @@ async fn a_new_cluster_begins_with_a_backup() {
     for manager in managers {
         manager.stop().await.unwrap();
     }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -282,7 +281,7 @@ async fn a_manager_that_is_restored_under_another_key_follows_the_backup() {
     assert_eq!(state.lock_record().unwrap().version(), 0);
     first.stop().await.unwrap();
 
-    restore::<Types>(&create(&new, "m4", 2), 4, openraft::BasicNode::default(), &state).unwrap();
+    restore::<Types>(&create(&new, "m4", 2), 4, BasicNode::default(), &state).unwrap();
     let restored = start(&new, 4, &[key(2)], &network).await;
     restored.maintain().await.unwrap();
     restored.stop().await.unwrap();

@@ -23,7 +23,7 @@ pub fn create(dir: &NodeDir, anchor_path: &Path, protector: Protector, tls_key: 
 pub fn restore(
     (id, address): (u64, &str),
     dir: &NodeDir,
-    anchor_path: &Path,
+    new_anchor_path: &Path,
     backup: VerifiedBackup,
     new_key: &UnlockKey,
     tls_key: &[u8],
@@ -31,7 +31,7 @@ pub fn restore(
     let create = |protector| Ok((dir.create(protector, &[("tls-key", tls_key)])?, Rows::default()));
     let address = BasicNode::new(address);
     let (store, _) = restore_with::<Types, _>(backup, Some(new_key), id, address, create)?;
-    FileAnchor::create(anchor_path)?;
+    FileAnchor::create(new_anchor_path)?;
     dir.enroll(store.keyring(), "key-service")?;
     Ok(())
 }

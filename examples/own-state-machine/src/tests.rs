@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use nodeseal::keyring::{Exposed, FileAnchor, Way};
+use nodeseal::keyring::{Exposed, FileAnchor, Way, WayError};
 use nodeseal::store::Options;
-use nodeseal::{Identity, Keyring, RecoveryKey, Store};
+use nodeseal::{Error, Identity, Keyring, RecoveryKey, Store};
 
 use super::*;
 
@@ -53,6 +53,40 @@ async fn a_node_that_the_lower_calls_made_starts_unattended() -> Result {
     cluster.start(1, None).await?;
     assert!(cluster.alerted().is_empty());
     cluster.stop(1).await
+}
+
+#[tokio::test]
+async fn a_node_that_is_restored_on_its_old_machine_needs_a_new_anchor() -> Result {
+    let (dir, old_key, key) =
+        (tempfile::tempdir()?, UnlockKey::generate()?, UnlockKey::generate()?);
+    let cluster = three_nodes(dir.path(), &old_key).await?;
+    cluster.put("web", json!(3)).await?;
+    let path = dir.path().join("backup");
+    retry(async || Ok(cluster.network.node(1)?.manager.backup_without_attachments(&path).await?))
+        .await?;
+    // Two hours of the timer's work.
+    for _ in 0..8 {
+        cluster.keyring(1)?.checkpoint()?;
+    }
+    cluster.stop_all().await?;
+    let (old_anchor, anchored) = (cluster.anchor(1), std::fs::read(cluster.anchor(1))?);
+    let restore = |id, node: &_, anchor: &Path| {
+        let backup = StoreBackup::open(&path)?.unlock(&old_key)?;
+        operator::restore((id, "m1:7000"), node, anchor, backup, &key, b"a TLS key")
+    };
+
+    let node = node::describe(&cluster.path(4), "m4", &old_anchor, cluster.service.clone(), drop)?;
+    let refusal = restore(4, &node, &old_anchor).err().ok_or("the old anchor was replaced")?;
+    assert!(matches!(refusal.downcast_ref(), Some(Error::Exists(_))), "{refusal}");
+    let refusal = cluster.start_in(4, node, Some(&key)).await.err().ok_or("it has started")?;
+    assert!(matches!(refusal.downcast_ref(), Some(WayError::File(Error::RolledBack { .. }))));
+    assert_eq!(std::fs::read(&old_anchor)?, anchored);
+
+    restore(5, &cluster.dir(5)?, &cluster.anchor(5))?;
+    cluster.start(5, None).await?;
+    assert_eq!(cluster.maintain().await?, []);
+    assert_eq!(cluster.network.node(5)?.rows.lock()["web"], json!(3));
+    cluster.stop(5).await
 }
 
 async fn three_nodes(dir: &Path, key: &UnlockKey) -> Result<Cluster> {

@@ -8,6 +8,8 @@ mod diverged;
 mod health;
 #[path = "../../../../tests/adapters/incident.rs"]
 mod incident;
+#[path = "../../../../tests/adapters/restore.rs"]
+mod restore;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
