@@ -8,12 +8,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use nodeseal::keyring::{Way, WayError};
 use nodeseal::seal::{Era, LogId, RECORD_OVERHEAD};
 use nodeseal::secret::SecretBytes;
 use nodeseal::store::{Change, Options, RotationStep};
 use nodeseal::swarm;
 use nodeseal::{
-    DekId, Error, Identity, Keyring, LockPolicy, Opened, Protector, Reason, Store, UnlockKey,
+    DekId, Error, Identity, Keyring, LockPolicy, NodeDir, Opened, Protector, Reason, Store,
+    UnlockKey,
 };
 use sha2::{Digest, Sha256};
 
@@ -35,26 +37,26 @@ macro_rules! fact {
 
 fn main() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    native(dir.path())?;
+    let me = Identity::new("prod", "m1")?;
+    let unlock_key = first_steps(dir.path(), &me)?;
+    attacks_and_rotations(dir.path(), &me, unlock_key)?;
     docker_swarm(dir.path())?;
     println!("All checks passed.");
     Ok(())
 }
 
-fn native(dir: &Path) -> Result<()> {
-    let (keys, raft) = (dir.join("keys"), dir.join("raft"));
-    let key_file = keys.join("node.keys");
-    let me = Identity::new("prod", "m1")?;
-
+/// Creates a node, writes to its log and restarts it, as a program would. Returns its unlock key.
+fn first_steps(dir: &Path, me: &Identity) -> Result<UnlockKey> {
     println!("A node's keys");
+    let node = NodeDir::new(dir, me.clone(), |alert| eprintln!("{alert}"));
+    let (keys, raft) = (dir.join("keys"), dir.join("raft"));
     let unlock_key = UnlockKey::generate()?;
-    let protector = Protector::unlock_key(&unlock_key);
-    let keyring = Keyring::create(&keys, &me, protector, &[("tls-key", PAYLOAD.as_bytes())])?;
+    let store =
+        node.create(Protector::unlock_key(&unlock_key), &[("tls-key", PAYLOAD.as_bytes())])?;
     let shown = unlock_key.to_text();
     fact!(Keyring::inspect(&keys)?.is_locked(), "created, locked; unlock key {}", &*shown);
 
     println!("A sealed log");
-    let store = Store::create(&raft, &keyring, Options::new("raft"))?;
     let texts: Vec<String> = (0..ENTRIES).map(|n| format!("{PAYLOAD} {n}")).collect();
     store.apply(entries(1, 1, &texts)?)?;
     let sizes = texts.iter().map(|text| text.len() + RECORD_OVERHEAD).sum::<usize>();
@@ -65,21 +67,25 @@ fn native(dir: &Path) -> Result<()> {
     );
     let finds = count(&[&raft, &keys], PAYLOAD)? + count(&[&raft, &keys], &shown)?;
     fact!(finds == 0, "searched the disk for the payload and the unlock key: {finds} matches");
-    drop((store, keyring));
+    drop(store);
 
     println!("A restart");
-    let locked = reopen(&keys, &me)?;
-    let Err(failed) = locked.unlock(&UnlockKey::generate()?) else {
-        return Err("a wrong key unlocked the key file".into());
-    };
-    fact!(matches!(failed.error, Error::WrongKey), "reopened locked; a wrong key is refused");
-    let keyring = failed.locked.unlock(&unlock_key)?;
-    let store = Store::open(&raft, &keyring, Options::new("raft"))?;
+    let refused = node.unlock(Some(Way::key(UnlockKey::generate()?)), || true);
+    fact!(matches!(refused, Err(WayError::Wrong)), "reopened locked; a wrong key is refused");
+    let keyring = node.unlock(Some(Way::read_saved(shown.as_bytes())?), || true)?;
+    let store = node.open(&keyring)?;
     fact!(
         read(&store)?.iter().map(SecretBytes::expose).eq(texts.iter().map(String::as_bytes)),
         "unlocked; {ENTRIES} entries opened"
     );
-    drop(store);
+    Ok(unlock_key)
+}
+
+/// Uses the calls below a `NodeDir`, whose timers would finish the rotations that this steps through by hand.
+fn attacks_and_rotations(dir: &Path, me: &Identity, unlock_key: UnlockKey) -> Result<()> {
+    let (keys, raft) = (dir.join("keys"), dir.join("raft"));
+    let key_file = keys.join("node.keys");
+    let keyring = reopen(&keys, me)?.unlock(&unlock_key)?;
 
     println!("An attacker with access to the disk");
     let (segment, whole) = only_segment(&raft)?;
@@ -111,14 +117,14 @@ fn native(dir: &Path) -> Result<()> {
     drop((store, keyring));
     let new_file = fs::read(&key_file)?;
     put(&key_file, &old_file)?;
-    let thief = reopen(&keys, &me)?.unlock(&old_key)?;
+    let thief = reopen(&keys, me)?.unlock(&old_key)?;
     let opened = Store::open(&raft, &thief, Options::new("raft"));
     fact!(matches!(opened, Err(Error::UnknownDek(_))), "old key file + old key: opens nothing new");
     drop(thief);
     put(&key_file, &new_file)?;
-    let refused = reopen(&keys, &me)?.unlock(&old_key).is_err();
+    let refused = reopen(&keys, me)?.unlock(&old_key).is_err();
     fact!(refused, "the new key file does not open with the old key");
-    let keyring = reopen(&keys, &me)?.unlock(&unlock_key)?;
+    let keyring = reopen(&keys, me)?.unlock(&unlock_key)?;
 
     println!("DEK rotation");
     let store = Store::open(&raft, &keyring, Options::new("raft"))?;
