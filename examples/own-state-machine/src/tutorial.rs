@@ -106,6 +106,7 @@ async fn main() -> Result {
 
     // Only the new key starts them again.
     let refusal = start(root, 1, &key, &network).await.err().ok_or("the old key still works")?;
+    assert!(matches!(refusal.downcast_ref(), Some(nodeseal::keyring::WayError::Wrong)));
     println!("with the old key: {refusal}");
     for id in 1..=3 {
         start(root, id, &new_key, &network).await?;
