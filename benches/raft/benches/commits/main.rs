@@ -3,6 +3,7 @@
 //!
 //! An argument selects the rows that contain it, such as `-- '2 ms | 1 |'`, `-- restart`, `-- leak` or `-- checked`.
 //! `ROUNDS` sets the number of rounds. Each run has a process of its own, so that its memory is its own.
+//! With `OTHER_BUILD`, the path of this program in another build, the sealed log takes turns with that build's instead.
 #![allow(unreachable_pub, reason = "a program of several files")]
 #![allow(clippy::cast_precision_loss, reason = "statistics")]
 
@@ -16,12 +17,14 @@ mod runs;
 mod syncs;
 
 use std::env;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 // The example's JSON would slow redb down, so all sides use postcard.
 use postcard::{from_bytes as decode, to_stdvec as encode};
 
 use node::Engine;
+use nodeseal::hazmat;
 use runs::{Load, Run};
 
 type Result<T = (), E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
@@ -33,20 +36,29 @@ const ENGINES: [Engine; 4] = [
     Engine::RaftLog { waits: true },
 ];
 
-/// Lets the engines take turns, and returns the median of each figure for each of them.
+/// Asks a child for the kernel of its ciphers, in place of a run.
+const KERNEL: &str = "kernel";
+
+fn ask(program: &Path, question: &str) -> Result<Vec<u8>> {
+    let output =
+        Command::new(program).env("COMMITS_RUN", question).stderr(Stdio::inherit()).output()?;
+    if output.status.success() { Ok(output.stdout) } else { Err("a run has failed".into()) }
+}
+
 fn measure(run: Run, engines: &[Engine]) -> Result<Vec<Vec<f64>>> {
+    let own = env::current_exe()?;
+    take_turns(run, &Vec::from_iter(engines.iter().map(|engine| (own.as_path(), *engine))))
+}
+
+/// Lets the programs' engines take turns, and returns the median of each figure for each of them.
+fn take_turns(run: Run, engines: &[(&Path, Engine)]) -> Result<Vec<Vec<f64>>> {
     let rounds = env::var("ROUNDS").map_or(Ok(3), |text| text.parse::<u8>());
     let rounds = usize::from(rounds.ok().filter(|n| *n > 0).ok_or("ROUNDS must be from 1 to 255")?);
     let mut all = vec![Vec::<Vec<f64>>::new(); engines.len()];
     for _ in 0..rounds {
-        for (engine, figures) in engines.iter().zip(&mut all) {
-            let mut child = Command::new(env::current_exe()?);
-            child.env("COMMITS_RUN", serde_json::to_string(&(run, engine))?);
-            let output = child.stderr(Stdio::inherit()).output()?;
-            if !output.status.success() {
-                return Err("a run has failed".into());
-            }
-            figures.push(serde_json::from_slice(&output.stdout)?);
+        for ((program, engine), figures) in engines.iter().zip(&mut all) {
+            let answer = ask(program, &serde_json::to_string(&(run, engine))?)?;
+            figures.push(serde_json::from_slice(&answer)?);
         }
     }
     let median = |runs: &[Vec<f64>], figure: usize| {
@@ -57,8 +69,28 @@ fn measure(run: Run, engines: &[Engine]) -> Result<Vec<Vec<f64>>> {
     Ok(all.iter().map(|runs| (0..runs[0].len()).map(|n| median(runs, n)).collect()).collect())
 }
 
+/// Prints the other build's rate as a share of this one's, and that of a second turn of this one, which shows the noise.
+fn compare_builds(other: &Path, loads: &[Load]) -> Result {
+    let (own, kernel) = (env::current_exe()?, String::from_utf8(ask(other, KERNEL)?)?);
+    println!(
+        "| fsync | nodes | clients | command | writes/s on {} | {kernel} | again |",
+        hazmat::kernel()
+    );
+    for load in loads {
+        let found =
+            take_turns(Run::Writes(*load), &[&*own, other, &own].map(|it| (it, Engine::Sealed)))?;
+        let [share, again] = [1, 2].map(|turn| found[turn][0] / found[0][0]);
+        println!("| {load} | {:.0} | {share:.2}× | {again:.2}× |", found[0][0]);
+    }
+    Ok(())
+}
+
 fn main() -> Result {
     if let Ok(asked) = env::var("COMMITS_RUN") {
+        if asked == KERNEL {
+            print!("{}", hazmat::kernel());
+            return Ok(());
+        }
         let (run, engine): (Run, Engine) = serde_json::from_str(&asked)?;
         println!("{:?}", run.on(engine)?);
         return Ok(());
@@ -67,6 +99,9 @@ fn main() -> Result {
     let loads = Vec::from_iter(Load::all().filter(|load| load.to_string().contains(&filter)));
     if loads.is_empty() && !["restart", "leak", "checked"].iter().any(|it| it.contains(&filter)) {
         return Err(format!("no row contains {filter:?}").into());
+    }
+    if let Some(other) = env::var_os("OTHER_BUILD") {
+        return compare_builds(&PathBuf::from(other), &loads);
     }
     println!(
         "Each pair is sealed / raft-log, which has the better of its two settings in each row.\n"
