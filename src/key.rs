@@ -1,6 +1,6 @@
 //! The keys that open a node's key file, and the rules of their life cycle.
 //!
-//! nodeseal uses envelope encryption. A node's data encryption key (DEK) encrypts its data, and never leaves its
+//! nodeseal uses envelope encryption. A node's data encryption key (DEK) encrypts its data, and is stored in its
 //! [key file](crate::keyring). You handle only the keys that open that file:
 //!
 //! | Key | Who holds it | What it opens |
@@ -16,6 +16,7 @@
 //!
 //! ```
 //! use nodeseal::{RecoveryKey, UnlockKey};
+//! use subtle::ConstantTimeEq;
 //!
 //! // The operator saves the text, and types it after a restart.
 //! let key = UnlockKey::generate()?;
@@ -25,7 +26,8 @@
 //! // Any two of three people can put the recovery key together.
 //! let recovery = RecoveryKey::generate()?;
 //! let shares = recovery.split(2, 3)?;
-//! assert_eq!(*RecoveryKey::combine(&shares[1..])?.to_text(), *recovery.to_text());
+//! let combined = RecoveryKey::combine(&shares[1..])?;
+//! assert!(bool::from(combined.to_text().as_bytes().ct_eq(recovery.to_text().as_bytes())));
 //! # Ok::<(), nodeseal::Error>(())
 //! ```
 

@@ -11,7 +11,7 @@ use crate::fs::File;
 /// The number of segments kept open for reading.
 const HELD: usize = 16;
 
-/// The most recently read segments, in order of use.
+/// Recently read segments. A read swaps its segment with the last one, and the first one is closed to make room.
 #[derive(Debug, Default)]
 pub(super) struct Files(Mutex<Vec<(SegmentVersion, Arc<dyn File>)>>);
 
