@@ -40,9 +40,9 @@ impl fmt::Display for Error {
             Self::Corrupted { what, location } => write!(f, "corrupted: {what}{location}"),
             Self::RolledBack { what: "key file", found, expected } => write!(
                 f,
-                "rolled back: the key file is at {found}, it was at {expected}; if this node was just \
-                 restored or created, and has kept an earlier anchor, give it a new anchor; otherwise \
-                 the key file's spare, node.keys.spare, may be newer"
+                "rolled back: the key file is at {found}, it was at {expected}; give the node a new anchor \
+                 only if it was just created, or restored from a nodeseal backup; otherwise the key \
+                 file's spare, node.keys.spare, may be newer"
             ),
             Self::RolledBack { what, found, expected } => {
                 write!(f, "rolled back: the {what} is at {found}, it was at {expected}")

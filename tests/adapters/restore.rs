@@ -52,7 +52,6 @@ async fn a_restored_manager_opens_with_a_new_anchor_and_not_with_the_old_one() {
     for _ in 0..4 {
         manager.keyring().checkpoint().unwrap();
     }
-    let _raft = manager.raft().clone();
     manager.stop().await.unwrap();
 
     let new = describe(&new_path, 2, &new_anchor);
@@ -72,6 +71,7 @@ async fn a_restored_manager_opens_with_a_new_anchor_and_not_with_the_old_one() {
     FileAnchor::create(&new_anchor).unwrap();
     let manager = start(2, &new, &key).await.unwrap();
     add_secret(&manager, "later").await;
+    // A server's handle does not keep the files of a stopped node.
     let _raft = manager.raft().clone();
     manager.stop().await.unwrap();
     let manager = start(2, &new, &key).await.unwrap();

@@ -87,7 +87,7 @@ impl VerifiedBackup {
     ///
     /// Create the keyring for it, with any identity. It gets the backup's attachments, except where it has one of that
     /// name, so give each node its own TLS key there. Those that were exposed stay so. No DEK or slot comes back: enroll
-    /// passphrases and providers again.
+    /// passphrases and providers again. If the node has an [anchor](crate::NodeDir::anchor), create a new one.
     ///
     /// **If the store holds a replicated lock record, the key file follows that one, whatever key you create it with.**
     /// Use [`Protector::lock_record`](crate::Protector::lock_record) with the record of [`VerifiedBackup::keyring`],

@@ -50,7 +50,7 @@ pub fn restore<N: NodeId, M: Data>(
 ///
 /// `create` makes a keyring with the given protector and this node's own attachments, an empty store on it, and an empty
 /// application. No DEK, attachment or audit key of the backup comes back. The store gets the backup's [`Encoding`],
-/// unless `create` has changed its own.
+/// unless `create` has changed its own. The node needs a new [anchor](nodeseal::NodeDir::anchor), if it has one.
 ///
 /// With a `new_key`, the cluster starts from a lock record that is newer than any in the backup, declares a leak, and
 /// has no recovery key. With `None`, it keeps the backup's keys, including those that have leaked since.
@@ -69,8 +69,8 @@ pub fn restore<N: NodeId, M: Data>(
 /// # Examples
 ///
 /// ```
-/// # use nodeseal::store::{Options, StoreBackup};
-/// # use nodeseal::{Identity, Keyring, Store, UnlockKey};
+/// # use nodeseal::store::StoreBackup;
+/// # use nodeseal::{Identity, NodeDir, UnlockKey};
 /// use nodeseal_raft::format::{LeaderId, Membership};
 /// use nodeseal_raft::machine::{Application, restore_with};
 ///
@@ -78,10 +78,9 @@ pub fn restore<N: NodeId, M: Data>(
 /// let backup = StoreBackup::open("m1.backup")?.unlock(&old_key)?;
 /// let leader = LeaderId { term: 1, node: Some(7_u64) };
 /// let alone = Membership { configs: vec![[7].into()], nodes: [(7, ())].into() };
-/// let (store, rows) = restore_with(backup, Some(&new_key), leader, alone, |protector| {
-///     let keyring = Keyring::create("keys", &Identity::new("prod", "m7")?, protector, &[])?;
-///     Ok((Store::create("raft", &keyring, Options::new("raft"))?, empty))
-/// })?;
+/// let dir = NodeDir::new("/var/lib/m7", Identity::new("prod", "m7")?, |alert| eprintln!("{alert}"));
+/// let create = |protector| Ok((dir.create(protector, &[])?, empty));
+/// restore_with(backup, Some(&new_key), leader, alone, create)?;
 /// # Ok(())
 /// # }
 /// ```
