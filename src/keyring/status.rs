@@ -152,8 +152,8 @@ impl fmt::Display for Exposed {
             )?,
             Self::Provider(name) => write!(
                 f,
-                "slot of the provider {name} was exposed: enroll the provider again, or remove the slot if the \
-                 provider itself has leaked"
+                "slot of the provider {name} was exposed: enroll the provider again, or if the provider \
+                 itself has leaked, remove the slot and declare the leak again"
             )?,
         }
         write!(f, "; a program does that with {}", self.ended_by())

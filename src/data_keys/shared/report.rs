@@ -159,7 +159,7 @@ impl fmt::Display for PassReport {
         for label in &self.empty {
             write!(
                 f,
-                "\n  {label} has no rows: if it should, check its table before you call destroy"
+                "\n  {label} has no rows: if it should, check its table before you destroy a DEK"
             )?;
         }
         for (label, id, why) in &self.listed {
