@@ -4,6 +4,7 @@
 //! An argument selects the rows that contain it, such as `-- '2 ms | 1 |'`, `-- restart`, `-- leak` or `-- checked`.
 //! `ROUNDS` sets the number of rounds. Each run has a process of its own, so that its memory is its own.
 //! With `OTHER_BUILD`, the path of this program in another build, the sealed log takes turns with that build's instead.
+//! Each build writes to its own target directory, so build both into the same one.
 #![allow(unreachable_pub, reason = "a program of several files")]
 #![allow(clippy::cast_precision_loss, reason = "statistics")]
 
@@ -71,11 +72,15 @@ fn take_turns(run: Run, engines: &[(&Path, Engine)]) -> Result<Vec<Vec<f64>>> {
 
 /// Prints the other build's rate as a share of this one's, and that of a second turn of this one, which shows the noise.
 fn compare_builds(other: &Path, loads: &[Load]) -> Result {
+    if loads.is_empty() {
+        return Err("OTHER_BUILD compares only the rows of writes".into());
+    }
     let (own, kernel) = (env::current_exe()?, String::from_utf8(ask(other, KERNEL)?)?);
     println!(
         "| fsync | nodes | clients | command | writes/s on {} | {kernel} | again |",
         hazmat::kernel()
     );
+    println!("|{}", "---|".repeat(7));
     for load in loads {
         let found =
             take_turns(Run::Writes(*load), &[&*own, other, &own].map(|it| (it, Engine::Sealed)))?;
