@@ -60,7 +60,8 @@ fn an_exposure_says_what_is_exposed_and_what_ends_it() {
     ] {
         let text = exposed.to_string();
         let (words, calls) = text.split_at(text.find(exposed.ended_by()).unwrap());
-        assert!(words.starts_with(what) && !words.contains("::") && calls.contains(call), "{text}");
+        let (found, _) = words.split_once(" was ").or(words.split_once(" were ")).unwrap();
+        assert!(found == what && !words.contains("::") && calls.contains(call), "{text}");
     }
 }
 
