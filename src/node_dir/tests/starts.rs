@@ -88,6 +88,20 @@ fn an_old_disk_is_refused_before_its_keyring_is_returned() {
     assert!(matches!(machine.dir().open(&keyring), Err(Error::RolledBack { .. })));
 }
 
+/// The limit that [`NodeDir::anchor`] states: a count does not say whose it is.
+#[test]
+fn a_new_node_takes_over_the_anchor_of_one_that_was_hardly_used() {
+    let old = Machine::empty();
+    old.dir().create(Protector::unlock_key(&key(1)), &[]).unwrap();
+    append(&start(&old.dir(), Some(1)).unwrap(), 1);
+    let new = Machine { counter: Arc::clone(&old.counter), ..Machine::empty() }.made();
+    drop(start(&new.dir(), Some(1)).unwrap());
+    assert!(matches!(start(&old.dir(), Some(1)), Err(WayError::File(Error::RolledBack { .. }))));
+    // The old node has lost nothing, and starts with an anchor of its own.
+    let old = Machine { counter: Arc::default(), ..old };
+    assert_entries(&start(&old.dir(), Some(1)).unwrap(), 1);
+}
+
 #[test]
 fn refused_starts_do_not_make_an_old_key_file_current_under_a_new_anchor() {
     let machine = Machine::empty().made();
