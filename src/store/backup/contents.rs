@@ -24,7 +24,7 @@ use crate::store::loss::LOST_AT;
 use crate::store::view::Seen;
 use crate::store::{Cursor, SnapshotReader, Store};
 
-/// The number of bytes that a restore writes at a time.
+/// The number of bytes that a restore reads or writes at a time.
 const BATCH: usize = 1 << 20;
 /// The accepted losses that a restored store inherits, and what they become. An older key file may have missed a leak.
 const INHERITED: [(Accept, Accept); 5] = [
@@ -171,9 +171,13 @@ impl<R: Read> Input<R> {
         self.take(len.ok_or_else(malformed)?)
     }
 
+    /// Reads in parts, because a short file can announce a long entry.
     fn take(&mut self, len: usize) -> Result<&[u8]> {
-        self.buffer.resize(len);
-        self.from.read_exact(self.buffer.expose_mut()).map_err(cut_short)?;
+        self.buffer.clear();
+        for at in (0..len).step_by(BATCH) {
+            self.buffer.resize(len.min(at + BATCH));
+            self.from.read_exact(&mut self.buffer.expose_mut()[at..]).map_err(cut_short)?;
+        }
         Ok(self.buffer.expose())
     }
 }

@@ -15,6 +15,38 @@ fn the_most_metadata_is_restored() {
     assert_eq!(new.meta("63").unwrap().expose(), [7; (16 << 10) - 2]);
 }
 
+/// Found by fuzzing. Anyone can write a backup that is not locked.
+#[test]
+fn a_length_gets_memory_only_as_its_bytes_arrive() {
+    struct Watched<'a>(&'a [u8], usize);
+    impl Read for Watched<'_> {
+        fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+            self.1 = self.1.max(buffer.len());
+            self.0.read(buffer)
+        }
+    }
+    // An empty head, and an entry that announces 64 MiB.
+    let plain = [0, 0, 0, 0, 0, 0, 0, 1, 1, 1, 64 << 20].map(u64::to_le_bytes).concat();
+    let mut watched = Watched(&plain, 0);
+    let error = create(&SimFs::new(), Protector::none()).fill(&mut watched).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Corrupted);
+    assert!(watched.0.is_empty() && watched.1 <= 1 << 20, "{}", watched.1);
+}
+
+#[test]
+fn entries_that_are_read_in_parts_are_restored() {
+    let disk = SimFs::new();
+    let store = create(&disk, Protector::none());
+    for (index, len) in (1..).zip([(2 << 20) + 1, 0, 1 << 20, 9]) {
+        let entry: Vec<_> = (0..251).cycle().take(len).collect();
+        let mut change = Change::new();
+        change.push(id(index, 1), |out| out.extend_from_slice(&entry)).unwrap();
+        store.apply(change).unwrap();
+    }
+    store.backup(PATH).unwrap();
+    assert!(restored(&disk) == Held::by(&store));
+}
+
 #[test]
 fn entries_are_replayed_only_without_a_gap() {
     let disk = SimFs::new();
