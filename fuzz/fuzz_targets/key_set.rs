@@ -72,6 +72,8 @@ fuzz_target!(|data: &[u8]| {
     let opened =
         reference::open_cell_in(&keyspace.id().to_bytes(), &[dek], "table", b"row", cell.bytes());
     assert_eq!(opened.as_deref(), Some(&b"plain"[..]));
+    // That write has renewed no slot, which ends a row of renewals.
+    fields.retain(|field| field.tag != 7);
     let mut again = stored();
     fields.sort();
     again.sort();
