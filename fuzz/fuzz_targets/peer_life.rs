@@ -275,6 +275,7 @@ impl Cluster {
 }
 
 fuzz_target!(|data: &[u8]| {
+    let before = threads();
     let mut cluster = Cluster(DISKS.each_ref().map(|disk| Manager {
         disk: disk.after_kill(),
         running: None,
@@ -286,4 +287,14 @@ fuzz_target!(|data: &[u8]| {
     }));
     (0..3).for_each(|n| cluster.run(n, None));
     Step::all(data).take(STEPS).for_each(|step| cluster.step(step));
+    // LeakSanitizer looks after each input, and can take the handle of a thread that is exiting for a leak.
+    while threads() > before {
+        std::thread::sleep(Duration::from_micros(50));
+    }
 });
+
+/// Returns the number of this process's threads, on Linux.
+fn threads() -> Option<u32> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    status.lines().find_map(|line| line.strip_prefix("Threads:"))?.trim().parse().ok()
+}
