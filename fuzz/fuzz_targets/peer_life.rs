@@ -13,10 +13,10 @@ use nodeseal::id::NodeId;
 use nodeseal::keyring::{Order, Way, WayError};
 use nodeseal::peers::{self, Holder, Link, Peer, Standing};
 use nodeseal::{Identity, Keyring, LockPolicy, Opened, Protector, Reason};
-use nodeseal_fuzz::Ignore;
 use nodeseal_fuzz::fixed::DIR;
 use nodeseal_fuzz::step::Step;
 use nodeseal_fuzz::unlock::{at, key};
+use nodeseal_fuzz::{Ignore, await_threads};
 
 const STEPS: usize = 16;
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -275,7 +275,6 @@ impl Cluster {
 }
 
 fuzz_target!(|data: &[u8]| {
-    let before = threads();
     let mut cluster = Cluster(DISKS.each_ref().map(|disk| Manager {
         disk: disk.after_kill(),
         running: None,
@@ -285,16 +284,8 @@ fuzz_target!(|data: &[u8]| {
         is_impersonated: false,
         is_approved: false,
     }));
-    (0..3).for_each(|n| cluster.run(n, None));
-    Step::all(data).take(STEPS).for_each(|step| cluster.step(step));
-    // LeakSanitizer looks after each input, and can take the handle of a thread that is exiting for a leak.
-    while threads() > before {
-        std::thread::sleep(Duration::from_micros(50));
-    }
+    await_threads(|| {
+        (0..3).for_each(|n| cluster.run(n, None));
+        Step::all(data).take(STEPS).for_each(|step| cluster.step(step));
+    });
 });
-
-/// Returns the number of this process's threads, on Linux.
-fn threads() -> Option<u32> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    status.lines().find_map(|line| line.strip_prefix("Threads:"))?.trim().parse().ok()
-}

@@ -9,8 +9,7 @@ use nodeseal::id::NodeId;
 use nodeseal::keyring::{Location, Provider, WayError};
 use nodeseal::peers::{self, Holder, Link, Peer, Standing};
 use nodeseal::{Identity, Keyring, LockPolicy, Opened, Protector, UnlockKey};
-use nodeseal_fuzz::Ignore;
-use nodeseal_fuzz::take;
+use nodeseal_fuzz::{Ignore, await_threads, take};
 
 /// Answers every question with the same bytes.
 struct Says(Vec<u8>);
@@ -52,7 +51,7 @@ fuzz_target!(|data: &[u8]| {
     let (message, more) = rest.split_at(usize::from(first).min(rest.len()));
     if kind % 4 == 0 {
         // A slot from a disk that somebody else wrote to, and the answers that they like.
-        assert!(asking(more).unwrap(b"context", message).is_err());
+        await_threads(|| assert!(asking(more).unwrap(b"context", message).is_err()));
         return;
     }
     let from: NodeId = ["a", "b", "c"][usize::from(kind % 3)].parse().unwrap();

@@ -31,6 +31,21 @@ impl nodeseal::audit::Sink for Ignore {
     }
 }
 
+/// Runs `call`, and on Linux waits until the threads that it has started are gone.
+///
+/// LeakSanitizer searches for leaks after each input, and can take the handle of a thread that is exiting for one.
+pub fn await_threads(call: impl FnOnce()) {
+    let threads = || -> Option<u32> {
+        let status = std::fs::read_to_string("/proc/self/status").ok()?;
+        status.lines().find_map(|line| line.strip_prefix("Threads:"))?.trim().parse().ok()
+    };
+    let before = threads();
+    call();
+    while threads() > before {
+        std::thread::sleep(std::time::Duration::from_micros(50));
+    }
+}
+
 /// The first byte, which chooses what a target does with the others.
 #[must_use]
 pub fn split_mode(data: &[u8]) -> (u8, &[u8]) {
