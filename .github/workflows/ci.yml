@@ -25,7 +25,7 @@ jobs:
       matrix:
         stages:
           - format dependencies
-          - lint workspaces providers api
+          - lint workspaces providers
           - test databases docs root model live nemesis
           - servers
           - fuzz

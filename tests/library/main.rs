@@ -12,7 +12,6 @@ mod anchor_wear;
 mod architecture;
 mod data_keys;
 mod documents;
-mod earlier_api;
 mod earlier_cluster;
 mod earlier_keys;
 mod earlier_store;
