@@ -73,11 +73,6 @@ impl Sender {
         Ok((share, Self(Context::new(&shared, psk, info))))
     }
 
-    /// Fails in a forked process, which does not have the key.
-    pub(crate) fn check(&self) -> Result<()> {
-        self.0.key.check()
-    }
-
     /// Seals `message` except for its last 16 bytes in place, and puts the tag there.
     ///
     /// # Errors

@@ -25,12 +25,11 @@ fn sealed_twice(outbox: &mut Outbox) -> [Vec<u8>; 2] {
 }
 
 #[test]
-#[expect(deprecated, reason = "programs that were written against a release call it")]
 fn a_restored_outbox_repeats_no_keystream() {
     let _alone = alone();
     let key = NodeKey::generate().unwrap();
     let mut inbox = key.inbox(&me()).unwrap();
-    let mut outbox = key.card().outbox(&me(), inbox.session()).unwrap();
+    let mut outbox = key.card().outbox_v2(&me(), inbox.session()).unwrap();
     inbox.open(&outbox.seal(&carrying(1)).unwrap()).unwrap();
     let [before, after] = sealed_twice(&mut outbox);
     let difference: Vec<u8> = before.iter().zip(&after).map(|(a, b)| a ^ b).collect();

@@ -85,24 +85,15 @@ fn nothing_of_another_session_node_cluster_or_key_opens() {
 }
 
 #[test]
-fn a_session_keeps_the_version_of_its_first_message() {
-    let (card, me) = (Card::of(&SecretKey::init(|key| key.fill(1)), CONTEXT), me("prod", "w1"));
-    for (version, other) in [(Version::One, 2), (Version::Two, 0)] {
-        let mut inbox = key(1).inbox(&me).unwrap();
-        let mut outbox = Outbox::new(&card, &me, inbox.session(), version).unwrap();
-        for n in 0..2 {
-            let sealed = outbox.seal(&assignment(n)).unwrap();
-            let relabeled = |byte| [&sealed[..7], &[byte], &sealed[8..]].concat();
-            assert!(matches!(inbox.open(&relabeled(other)), Err(Error::Unauthentic)));
-            assert!(matches!(inbox.open(&relabeled(3)), Err(Error::Unsupported { .. })));
-            assert_eq!(inbox.open(&sealed).unwrap().position.sequence, n);
+fn a_message_of_another_version_is_refused_and_the_session_continues() {
+    let (mut inbox, _, sealed) = session();
+    for (n, sealed) in (0..).zip(sealed) {
+        for version in [0, 1, 3] {
+            let relabeled = [&sealed[..7], &[version], &sealed[8..]].concat();
+            assert!(matches!(inbox.open(&relabeled), Err(Error::Unsupported { .. })));
         }
+        assert_eq!(inbox.open(&sealed).unwrap().position.sequence, n);
     }
-}
-
-#[test]
-fn no_session_id_gets_version_1_from_the_new_call() {
-    assert_eq!(key(1).card().outbox_v2(&me("prod", "w1"), [7; 16]).unwrap().version(), 2);
 }
 
 fn forged(card: &NodeCard) -> NodeCard {

@@ -14,8 +14,8 @@ use serde_json::Value;
 use super::{expected, fixture};
 
 const KEY: [u8; 32] = [8; 32];
-/// Each release, and the version in which it sealed the same assignments.
-const VERSIONS: [(&str, u8); 2] = [("964e6d2f", 1), ("5043cca3", 2)];
+/// The release that first sealed version 2.
+const SEALED: &str = "5043cca3";
 
 fn read(release: &str, name: &str) -> Vec<u8> {
     std::fs::read(fixture(&format!("{release}/grant/{name}"))).unwrap()
@@ -35,14 +35,13 @@ fn assignments(encoded: &[Vec<u8>]) -> Value {
 /// An `Inbox` draws its own session id, so none opens stored messages. This type opens them, and
 /// then stands in for the release on either side.
 struct Session {
-    version: u8,
     key: <XWing as Kem>::PrivateKey,
     psk: [u8; 32],
     info: Vec<u8>,
 }
 
 impl Session {
-    fn new(version: u8, id: &[u8]) -> Self {
+    fn new(id: &[u8]) -> Self {
         let join = |parts: &[&[u8]]| -> Vec<u8> {
             let framed = |part: &&[u8]| [&(part.len() as u64).to_le_bytes()[..], part].concat();
             parts.iter().flat_map(framed).collect()
@@ -53,22 +52,20 @@ impl Session {
             key
         };
         let seed = derive(&KEY, &[b"nodeseal/v1/seed", b"node"]);
-        let label = format!("nodeseal/v{version}/box");
         Self {
-            version,
             key: Deserializable::from_bytes(&seed).unwrap(),
             psk: derive(&derive(&KEY, &[b"nodeseal/v1/auth", b"node"]), &[b"nodeseal/v1/psk"]),
-            info: join(&[label.as_bytes(), b"HPKE\x64\x7a\x00\x01\x00\x03", b"prod", b"w1", id]),
+            info: join(&[b"nodeseal/v2/box", b"HPKE\x64\x7a\x00\x01\x00\x03", b"prod", b"w1", id]),
         }
     }
 
     /// Returns the first eight bytes of message `n`.
-    fn head(&self, n: u8) -> [u8; 8] {
-        [n, 0, 0, 0, 0, 0, 0, if self.version == 1 { 0 } else { self.version }]
+    fn head(n: u8) -> [u8; 8] {
+        [n, 0, 0, 0, 0, 0, 0, 2]
     }
 
     fn open(&self, sealed: &[Vec<u8>]) -> Vec<Vec<u8>> {
-        let mut receiver = hpke::setup_receiver::<ChaCha20Poly1305, HkdfSha256, XWing>(
+        let receiver = hpke::setup_receiver::<ChaCha20Poly1305, HkdfSha256, XWing>(
             &OpModeR::Psk(PskBundle::new(&self.psk, b"node").unwrap()),
             &self.key,
             &Deserializable::from_bytes(&sealed[0][8..1128]).unwrap(),
@@ -79,16 +76,13 @@ impl Session {
         receiver.export(b"", &mut key).unwrap();
         let cipher = XChaCha20Poly1305::new(&key.into());
         let open = |(n, message): (u8, &Vec<u8>)| {
-            assert_eq!(message[..8], self.head(n));
+            assert_eq!(message[..8], Self::head(n));
             let sealed = &message[if n == 0 { 1128 } else { 8 }..];
-            if self.version == 1 {
-                return receiver.open(sealed, b"").unwrap();
-            }
             let (nonce, tag) =
                 (sealed[..24].try_into().unwrap(), sealed[24..40].try_into().unwrap());
             let mut plain = sealed[40..].to_vec();
             cipher
-                .decrypt_inout_detached(nonce, &self.head(n), (&mut plain[..]).into(), tag)
+                .decrypt_inout_detached(nonce, &Self::head(n), (&mut plain[..]).into(), tag)
                 .unwrap();
             plain
         };
@@ -96,7 +90,7 @@ impl Session {
     }
 
     fn seal(&self, plain: &[Vec<u8>]) -> Vec<Vec<u8>> {
-        let (share, mut sender) = hpke::setup_sender::<ChaCha20Poly1305, HkdfSha256, XWing>(
+        let (share, sender) = hpke::setup_sender::<ChaCha20Poly1305, HkdfSha256, XWing>(
             &OpModeS::Psk(PskBundle::new(&self.psk, b"node").unwrap()),
             &XWing::sk_to_pk(&self.key),
             &self.info,
@@ -107,15 +101,11 @@ impl Session {
         sender.export(b"", &mut key).unwrap();
         let cipher = XChaCha20Poly1305::new(&key.into());
         let seal = |(n, plain): (u8, &Vec<u8>)| {
-            let sealed = if self.version == 1 {
-                sender.seal(plain, b"").unwrap()
-            } else {
-                let (nonce, mut bytes) = ([n; 24].into(), plain.clone());
-                let tag =
-                    cipher.encrypt_inout_detached(&nonce, &self.head(n), (&mut bytes[..]).into());
-                [&nonce[..], &tag.unwrap(), &bytes].concat()
-            };
-            [self.head(n).to_vec(), std::mem::take(&mut share), sealed].concat()
+            let (nonce, mut bytes) = ([n; 24].into(), plain.clone());
+            let tag =
+                cipher.encrypt_inout_detached(&nonce, &Self::head(n), (&mut bytes[..]).into());
+            let sealed = [&nonce[..], &tag.unwrap(), &bytes].concat();
+            [Self::head(n).to_vec(), std::mem::take(&mut share), sealed].concat()
         };
         (0..).zip(plain).map(seal).collect()
     }
@@ -137,36 +127,35 @@ fn assignments_and_progress_decode() {
 }
 
 #[test]
-fn a_node_opens_what_a_manager_of_each_release_seals() {
-    for (release, version) in VERSIONS {
-        let plain = Session::new(version, &read(release, "session")).open(&all(release, "sealed"));
-        assert_eq!(plain, all("964e6d2f", "assignment"));
+fn a_node_opens_what_a_released_manager_seals() {
+    let plain = Session::new(&read(SEALED, "session")).open(&all(SEALED, "sealed"));
+    assert_eq!(plain, all("964e6d2f", "assignment"));
 
-        let mut inbox = NodeKey::from_bytes(&KEY).unwrap().inbox(&me()).unwrap();
-        let sealed = Session::new(version, &inbox.session()).seal(&plain);
-        let opened =
-            sealed.iter().map(|message| contents::assignment(&inbox.open(message).unwrap()));
-        assert_eq!(
-            opened.collect::<Value>(),
-            expected("964e6d2f/grant/session.json")["assignments"]
-        );
-    }
+    let mut inbox = NodeKey::from_bytes(&KEY).unwrap().inbox(&me()).unwrap();
+    // For another prefix, a released manager may seal version 1.
+    assert_eq!(inbox.session()[..4], read(SEALED, "session")[..4]);
+    let sealed = Session::new(&inbox.session()).seal(&plain);
+    let opened = sealed.iter().map(|message| contents::assignment(&inbox.open(message).unwrap()));
+    assert_eq!(opened.collect::<Value>(), expected("964e6d2f/grant/session.json")["assignments"]);
 }
 
 #[test]
-#[expect(deprecated, reason = "the call for a mixed cluster")]
-fn a_manager_seals_for_the_card_and_session_of_a_node_of_each_release() {
-    for (release, version) in VERSIONS {
-        let (card, id) =
-            (NodeCard::from_bytes(&read("964e6d2f", "card")).unwrap(), read(release, "session"));
-        let mut outbox = card.outbox(&me(), id[..].try_into().unwrap()).unwrap();
-        assert!(NodeKey::from_bytes(&KEY).unwrap().card().is_for(&outbox));
-        assert_eq!(outbox.version(), version);
-        let seal = |bytes: &Vec<u8>| outbox.seal(&Assignment::decode(bytes).unwrap()).unwrap();
-        let sealed: Vec<_> = all("964e6d2f", "assignment").iter().map(seal).collect();
-        let opened = assignments(&Session::new(version, &id).open(&sealed));
-        assert_eq!(opened, expected("964e6d2f/grant/session.json")["assignments"]);
-    }
+fn a_node_refuses_version_1() {
+    let mut inbox = NodeKey::from_bytes(&KEY).unwrap().inbox(&me()).unwrap();
+    let refused = inbox.open(&read("964e6d2f", "0.sealed"));
+    assert!(matches!(refused, Err(nodeseal::Error::Unsupported { .. })), "{refused:?}");
+}
+
+#[test]
+fn a_manager_seals_for_the_card_and_session_of_a_released_node() {
+    let (card, id) =
+        (NodeCard::from_bytes(&read("964e6d2f", "card")).unwrap(), read(SEALED, "session"));
+    let mut outbox = card.outbox_v2(&me(), id[..].try_into().unwrap()).unwrap();
+    assert!(NodeKey::from_bytes(&KEY).unwrap().card().is_for(&outbox));
+    let seal = |bytes: &Vec<u8>| outbox.seal(&Assignment::decode(bytes).unwrap()).unwrap();
+    let sealed: Vec<_> = all("964e6d2f", "assignment").iter().map(seal).collect();
+    let opened = assignments(&Session::new(&id).open(&sealed));
+    assert_eq!(opened, expected("964e6d2f/grant/session.json")["assignments"]);
 }
 
 #[cfg(all(feature = "delivery", target_os = "linux"))]
