@@ -41,8 +41,6 @@ fn code(package: &Path) -> BTreeMap<String, String> {
     code.retain(|module, _| !matches!(&**module, "lib" | "main") && !module.contains("::test"));
     for text in code.values_mut() {
         let lines = text.lines().take_while(|line| *line != "mod tests {");
-        // Old names are re-exported, which is no use of them.
-        let lines = lines.filter(|line| !line.starts_with("pub use crate::deprecated::"));
         *text = lines.flat_map(|line| [line.split("//").next().unwrap(), "\n"]).collect();
     }
     code
@@ -136,8 +134,7 @@ fn the_module_table_matches_the_imports() {
 #[test]
 fn no_current_module_imports_the_readers_of_old_formats() {
     for (module, uses) in imports(root()) {
-        let may = matches!(&*module, "deprecated" | "fuzzing");
-        assert!(may || !uses.contains("upgrade"), "{module} imports upgrade");
+        assert!(module == "fuzzing" || !uses.contains("upgrade"), "{module} imports upgrade");
     }
 }
 

@@ -138,21 +138,6 @@ mod converted {
     }
 
     #[test]
-    #[expect(deprecated, reason = "they are what is tested")]
-    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
-    fn the_old_functions_read_the_old_files() {
-        use nodeseal::swarm::{Attestation, import, verify};
-        for name in CAPTURES {
-            let capture = Capture::unpack(name);
-            let ((from, to), key) = (export(&capture, name), capture.key());
-            let read = Attestation::parse(attestation(name).as_bytes()).unwrap();
-            assert!(verify(capture.dir(), key.as_ref(), &read).unwrap().is_intact());
-            import(from, &to, key.as_ref()).unwrap();
-            assert_is_the_capture(&to, &capture);
-        }
-    }
-
-    #[test]
     fn an_export_with_a_bad_store_keeps_its_key_file() {
         use std::os::unix::fs::FileExt;
         for (name, part) in [("3-unlocked", "wal"), ("4-dek-rotated", "snap")] {

@@ -250,21 +250,11 @@ fn a_store_alone_waits_for_no_guard_of_the_active_dek() {
 
 #[test]
 #[ignore = "slow: waits ten seconds for a guard"]
-#[expect(deprecated, reason = "released programs call it")]
-fn released_calls_refuse_a_guard_that_their_own_thread_holds() {
+fn a_rotation_refuses_a_guard_that_its_own_thread_holds() {
     let (node, mut rotation) = beside_a_store();
-    let alone = Node::rotated();
-    alone.overwrite(b"second");
-    let (finished, ran) = thread::scope(|scope| {
-        let finished = scope.spawn(|| alone.scan().finish());
-        let ran = rotation.run(|_| ControlFlow::Continue(()));
-        (finished.join().unwrap(), ran)
-    });
-    assert_eq!((alone.lost(), node.lost()), (0, 0));
-    assert!(is_in_flight(&finished) && is_in_flight(&ran));
-    alone.sync();
+    assert!(is_in_flight(&rotation.run(|_| ControlFlow::Continue(()))));
+    assert_eq!(node.lost(), 0);
     node.sync();
-    assert_eq!(alone.scan().finish().unwrap(), []);
     assert!(rotation.run(|_| ControlFlow::Continue(())).unwrap());
 }
 

@@ -118,6 +118,23 @@ fn sealed_data_opens_and_outlives_its_deks() {
     check(&keyring.keyspace("app").unwrap(), &files, &all);
 }
 
+/// `Keyring::log` sealed in a keyspace of the log's name, and `cells` and `streams` in `nodeseal.keyring`.
+#[test]
+fn what_a_keyring_sealed_without_a_keyspace_opens_in_one() {
+    let temp = unpack("a522161b/seal/sealed.tar.xz");
+    let keyring = unlock(&temp.path().join("keys"), "m1", &expected("a522161b/seal/sealed.json"));
+    let read = |name| fs::read(temp.path().join(name)).unwrap();
+
+    let (log, id) = (keyring.existing_keyspace("app").unwrap().log(), LogId::new(1, Era::term(1)));
+    assert_eq!(log.open_in_place(id, Era::NONE, &mut read("record")).unwrap(), b"entry");
+    let common = keyring.existing_keyspace("nodeseal.keyring").unwrap();
+    assert_eq!(common.cells().open("table", b"row", &read("cell")).unwrap().expose(), b"value");
+    let mut stream = common.streams().open("backup", Cursor::new(read("stream"))).unwrap();
+    let mut plain = Vec::new();
+    stream.read_to_end(&mut plain).unwrap();
+    assert_eq!(plain, b"stream");
+}
+
 #[test]
 fn a_leader_keeps_its_era() {
     let leader = &expected("964e6d2f/seal/sealed.json")["leader"];
