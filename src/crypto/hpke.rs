@@ -40,7 +40,7 @@ pub(crate) struct Psk<'a> {
 }
 
 /// Seals messages to one recipient, in order. Their nonces are counted, so one that outlives a call repeats them when
-/// a machine's memory is restored: use [`send_key`] there.
+/// a machine's memory is restored: use `send_key` there.
 pub(crate) struct Sender(Context);
 
 /// Opens the messages of one [`Sender`], in order.
@@ -139,6 +139,7 @@ impl Receiver {
 /// # Errors
 ///
 /// Fails like [`Sender::new`].
+#[cfg(any(feature = "cluster", feature = "delivery", feature = "upgrade"))]
 pub(crate) fn send_key(
     recipient: &[u8; PUBLIC_LEN],
     psk: Psk<'_>,
@@ -155,6 +156,7 @@ pub(crate) fn send_key(
 /// # Errors
 ///
 /// Fails like [`Receiver::new`].
+#[cfg(any(feature = "cluster", feature = "delivery", feature = "upgrade"))]
 pub(crate) fn receive_key(
     key: &SecretKey,
     share: &[u8; SHARE_LEN],
@@ -164,6 +166,7 @@ pub(crate) fn receive_key(
     Ok(export(&xwing::decapsulate(key, share)?, psk, info))
 }
 
+#[cfg(any(feature = "cluster", feature = "delivery", feature = "upgrade"))]
 fn export(shared: &SecretKey, psk: Psk<'_>, info: &[u8]) -> SecretKey {
     let exporter =
         schedule(&SUITE, PSK, shared, psk.key.expose(), psk.id, info, |secret, context| {

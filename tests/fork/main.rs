@@ -10,6 +10,7 @@ mod killed;
 mod locks;
 #[cfg(target_os = "linux")]
 mod privileged;
+#[cfg(feature = "cluster")]
 mod restored;
 mod writes;
 
@@ -20,9 +21,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use nodeseal::data_keys::KeyChange;
-use nodeseal::grant::NodeKey;
-use nodeseal::grant::{Assignment, Position, Scope};
-use nodeseal::id::NodeId;
 use nodeseal::seal::{Era, LogId, RECORD_OVERHEAD};
 use nodeseal::secret::SecretKey;
 use nodeseal::{DataKeys, Keyring, LockPolicy, Opened, Protector, UnlockKey};
@@ -114,12 +112,7 @@ fn a_forked_child_has_no_keys() {
     let mut batch = log.batch(LogId::START);
     batch.push(id, |out| out.extend_from_slice(PLAIN)).unwrap();
     let key = SecretKey::init(|key| key.fill(7));
-    let card = NodeKey::generate().unwrap();
-    let inbox = card.inbox(&me()).unwrap();
-    let outbox = card.card().outbox_v2(&me(), inbox.session()).unwrap();
-    let to = NodeId::new("m1").unwrap();
-    let assignment = Assignment::new(to, Scope::Complete, Position::default(), Vec::new());
-    child_leaves(dir.path(), (batch, inbox, outbox), |(batch, mut inbox, mut outbox)| {
+    child_leaves(dir.path(), batch, |batch| {
         let mut other = [&[0; RECORD_OVERHEAD], PLAIN].concat();
         refused("seal", log.seal_in_place(id, TERM, &mut other));
         refused("seal a batch", batch.seal());
@@ -128,8 +121,6 @@ fn a_forked_child_has_no_keys() {
         refused("open a cell", cells.open("t", b"x", cell.bytes()));
         let stream = streams.create("s", std::io::Cursor::new(Vec::new())).unwrap();
         refused("finish a stream", stream.finish(id, b"").map(drop));
-        refused("seal an assignment", outbox.seal(&assignment));
-        refused("open an assignment", inbox.open(&[0; 2000]));
         refused(
             "unlock",
             Keyring::open_read_only(dir.path(), &me(), LockPolicy::Locked).and_then(|opened| {
@@ -147,4 +138,22 @@ fn a_forked_child_has_no_keys() {
     });
     assert_eq!(key.expose(), &[7; 32]);
     assert_eq!(log.open_in_place(id, TERM, &mut record).unwrap(), PLAIN);
+}
+
+#[test]
+#[cfg(feature = "cluster")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for guarded memory")]
+fn a_forked_child_has_no_session() {
+    use nodeseal::grant::{Assignment, NodeKey, Position, Scope};
+
+    let _alone = alone();
+    let (dir, key) = (tempfile::tempdir().unwrap(), NodeKey::generate().unwrap());
+    let inbox = key.inbox(&me()).unwrap();
+    let outbox = key.card().outbox_v2(&me(), inbox.session()).unwrap();
+    let to = me().node_id().clone();
+    let assignment = Assignment::new(to, Scope::Complete, Position::default(), Vec::new());
+    child_leaves(dir.path(), (inbox, outbox), |(mut inbox, mut outbox)| {
+        refused("seal an assignment", outbox.seal(&assignment));
+        refused("open an assignment", inbox.open(&[0; 2000]));
+    });
 }

@@ -9,14 +9,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use nodeseal::audit::{Action, Event, Sink};
-use nodeseal::audit_file::{AuditKey, FileSink};
 use nodeseal::key::LockRecord;
 use nodeseal::keyring::{Provider, SlotKind, WayError};
 use nodeseal::seal::{Era, LogId, RECORD_OVERHEAD};
 use nodeseal::secret::{SecretBytes, SecretKey};
 use nodeseal::store::{Change, Options, RotationStep};
-use nodeseal::time::Time;
 use nodeseal::{
     Costs, Error, Identity, Keyring, LockPolicy, Misuse, Opened, Passphrase, Protector, Reason,
     Rekey, Result, Store, UnlockKey,
@@ -296,7 +293,12 @@ fn a_child_leaves_a_rotation_alone() {
 }
 
 #[test]
+#[cfg(feature = "cluster")]
 fn a_child_cannot_write_to_the_audit_file() {
+    use nodeseal::audit::{Action, Event, Sink};
+    use nodeseal::audit_file::{AuditKey, FileSink};
+    use nodeseal::time::Time;
+
     let _alone = alone();
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("audit.log");

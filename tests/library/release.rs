@@ -1,11 +1,13 @@
 //! Opens what the releases since 964e6d2f stored. `tests/data/releases/README.md` describes the fixtures.
 
+#[cfg(feature = "cluster")]
 mod audit;
 #[cfg(feature = "cluster")]
 mod backup;
 mod data_keys;
 #[cfg(all(feature = "delivery", target_os = "linux"))]
 mod delivery;
+#[cfg(feature = "cluster")]
 mod grant;
 mod keys;
 mod peers;

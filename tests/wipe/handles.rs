@@ -22,8 +22,9 @@ const _: () = {
         RecoveryKey,
         RecoveryShare,
     )>();
-    wipes_itself::<(nodeseal::grant::NodeKey, nodeseal::audit_file::AuditKey, nodeseal::Protector)>(
-    );
+    wipes_itself::<nodeseal::Protector>();
+    #[cfg(feature = "cluster")]
+    wipes_itself::<(nodeseal::grant::NodeKey, nodeseal::audit_file::AuditKey)>();
 };
 
 #[test]

@@ -97,7 +97,7 @@ fn key_files_and_headers_do_not_pass_through_our_own_cipher() {
 }
 
 #[test]
-#[cfg(not(nodeseal_kernel = "rustcrypto"))]
+#[cfg(all(feature = "cluster", not(nodeseal_kernel = "rustcrypto")))]
 fn assignments_and_tenants_do_not_pass_through_our_own_cipher() {
     use crate::data_keys::{KeyChange, Resealer};
     use crate::grant::{Assignment, NodeKey, Position, Scope};

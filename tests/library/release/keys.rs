@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nodeseal::grant::{NodeCard, NodeKey};
 use nodeseal::key::{Reasons, RecoveryCard, RecoveryShare};
 use nodeseal::keyring::{Anchor, FileAnchor, Order, Provider, Way, WayError};
 use nodeseal::secret::{SecretBytes, SecretKey};
@@ -247,14 +246,21 @@ fn lock_records_decode_and_lock_a_new_file() {
 }
 
 #[test]
-fn cards_belong_to_their_keys() {
+fn a_recovery_card_belongs_to_its_key() {
     let temp = unpack("964e6d2f/keys/files.tar.xz");
-    let read = |name| fs::read(temp.path().join(name)).unwrap();
-    let card = RecoveryCard::from_bytes(&read("cluster.recovery-card")).unwrap();
+    let card = fs::read(temp.path().join("cluster.recovery-card")).unwrap();
+    let card = RecoveryCard::from_bytes(&card).unwrap();
     let record = LockRecord::locked(1, &UnlockKey::from_key(key("first"))).with_recovery(&card);
     assert!(record.unwrap().is_recovered_with(&RecoveryKey::from_key(key("cluster"))));
+}
 
-    let card = NodeCard::from_bytes(&read("m1.node-card")).unwrap();
+#[test]
+#[cfg(feature = "cluster")]
+fn a_nodes_card_belongs_to_its_key() {
+    use nodeseal::grant::{NodeCard, NodeKey};
+
+    let temp = unpack("964e6d2f/keys/files.tar.xz");
+    let card = NodeCard::from_bytes(&fs::read(temp.path().join("m1.node-card")).unwrap()).unwrap();
     let outbox = card.outbox_v2(&identity("m1"), [7; 16]).unwrap();
     assert!(NodeKey::from_bytes(key("node").expose()).unwrap().card().is_for(&outbox));
 }

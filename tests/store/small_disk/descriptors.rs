@@ -5,10 +5,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::process::Command;
 
-use nodeseal::audit::{Action, Event, Sink};
-use nodeseal::audit_file::{AuditKey, FileSink};
 use nodeseal::store::Options;
-use nodeseal::time::Time;
 use nodeseal::{Keyring, Reason, Store};
 use nodeseal_testkit::sample::extent;
 
@@ -88,7 +85,12 @@ fn a_long_log_needs_few_open_files() {
 }
 
 #[test]
+#[cfg(feature = "cluster")]
 fn a_passing_lack_of_descriptors_poisons_nothing() {
+    use nodeseal::audit::{Action, Event, Sink};
+    use nodeseal::audit_file::{AuditKey, FileSink};
+    use nodeseal::time::Time;
+
     let Some(dir) = std::env::var_os(DIR) else {
         return drop(in_child("a_passing_lack_of_descriptors_poisons_nothing"));
     };
