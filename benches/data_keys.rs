@@ -99,8 +99,8 @@ fn entries(c: &mut Criterion) {
     for size in ENTRIES {
         let entry = vec![7; size];
         let ours = || keys.seal_entries(LOG, ids().map(|id| (id.index, &entry))).expect("sealed");
-        let logs = |memory| {
-            let mut batch = log.batch(after).with_buffer(memory);
+        let logs = || {
+            let mut batch = log.batch(after);
             for id in ids() {
                 batch.push(id, |out| out.extend_from_slice(&entry)).expect("pushed");
             }
@@ -109,11 +109,7 @@ fn entries(c: &mut Criterion) {
         let mut group = c.benchmark_group(format!("seal-entries-{size}"));
         group.throughput(Throughput::Elements(BATCH));
         group.bench_function("nodeseal", |b| b.iter(ours));
-        // With room for all, so that `Log` does not pay for growing.
-        let room = ids().count() * (RECORD_OVERHEAD + size);
-        group.bench_function("log", |b| {
-            b.iter(|| logs(SecretBytes::with_capacity(room)).durable());
-        });
+        group.bench_function("log", |b| b.iter(|| logs().durable()));
         group.finish();
 
         let mut group = c.benchmark_group(format!("open-entries-{size}"));
@@ -122,7 +118,7 @@ fn entries(c: &mut Criterion) {
         group.bench_function("nodeseal", |b| {
             b.iter(|| keys.open_entries(LOG, sealed.iter()).expect("opened"));
         });
-        let sealed = logs(SecretBytes::new());
+        let (sealed, room) = (logs(), ids().count() * (RECORD_OVERHEAD + size));
         group.bench_function("log", |b| {
             b.iter(|| {
                 let mut memory = SecretBytes::with_capacity(room);

@@ -10,7 +10,6 @@ use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, 
 use nodeseal::fs::SimFs;
 use nodeseal::keyring::Location;
 use nodeseal::seal::{Era, LogId, RECORD_OVERHEAD, STREAM_HEADER_LEN};
-use nodeseal::secret::SecretBytes;
 use nodeseal::{Identity, Keyring, Protector};
 
 const BATCHES: [usize; 3] = [1, 32, 256];
@@ -49,16 +48,14 @@ fn records(c: &mut Criterion) {
             });
             let plain = vec![7; size];
             group.bench_function(BenchmarkId::new("push-and-seal", size), |b| {
-                let mut memory = SecretBytes::new();
                 b.iter(|| {
-                    let taken = core::mem::take(&mut memory);
-                    let mut batched = log.batch(after).with_buffer(taken);
+                    let mut batched = log.batch(after);
                     for i in 0..batch {
                         batched.push(id(i), |out| out.extend_from_slice(&plain)).expect("pushed");
                     }
                     let sealed = batched.seal().expect("sealed");
                     black_box(sealed.bytes());
-                    memory = sealed.durable();
+                    sealed.durable();
                 });
             });
             // The first function's output may not have been sealed, if it was filtered out.
@@ -84,41 +81,6 @@ fn records(c: &mut Criterion) {
     }
 }
 
-/// As a store does when it starts: many records that stand one after the other in memory.
-fn bulk(c: &mut Criterion) {
-    const COUNT: usize = 100_000;
-    let log = keyring().keyspace("raft").expect("a keyspace").log();
-    let after = LogId::new(0, TERM);
-    let mut group = c.benchmark_group("open-100000");
-    for size in [64, 256] {
-        let mut sealed = vec![7; COUNT * (RECORD_OVERHEAD + size)];
-        for part in split(&mut sealed, size).chunks_mut(32) {
-            let after = part.first().map_or(after, |(id, _)| LogId::new(id.index - 1, TERM));
-            log.seal_batch(after, part).expect("sealed").durable();
-        }
-        let (elements, bytes) = (COUNT as u64, (COUNT * size) as u64);
-        group.throughput(Throughput::ElementsAndBytes { elements, bytes }).sample_size(20);
-        for threads in THREADS {
-            group.bench_function(format!("{size}/{threads}-threads"), |b| {
-                b.iter_batched_ref(
-                    || sealed.clone(),
-                    |memory| {
-                        let mut records = split(memory, size);
-                        log.open_bulk(after, &mut records, threads, |_| ()).expect("opened");
-                    },
-                    BatchSize::PerIteration,
-                );
-            });
-        }
-    }
-    group.finish();
-}
-
-/// The records in `memory`, with their entries.
-fn split(memory: &mut [u8], size: usize) -> Vec<(LogId, &mut [u8])> {
-    memory.chunks_mut(RECORD_OVERHEAD + size).enumerate().map(|(i, r)| (id(i), r)).collect()
-}
-
 /// From memory to memory, which has all been used before.
 fn streams(c: &mut Criterion) {
     let streams = keyring().keyspace("raft").expect("a keyspace").streams();
@@ -138,13 +100,6 @@ fn streams(c: &mut Criterion) {
             b.iter(|| seal(&mut memory, threads));
         });
         let len = STREAM_HEADER_LEN + STREAM + 32 * (STREAM >> 16);
-        group.bench_function(format!("verify/{threads}-threads"), |b| {
-            b.iter(|| {
-                let mut reader =
-                    streams.open("snapshot", Cursor::new(&memory[..len])).expect("opened");
-                reader.verify_on(threads).expect("verified");
-            });
-        });
         group.bench_function(format!("read/{threads}-threads"), |b| {
             b.iter(|| {
                 let mut reader =
@@ -156,5 +111,5 @@ fn streams(c: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, records, bulk, streams);
+criterion_group!(benches, records, streams);
 criterion_main!(benches);

@@ -194,7 +194,7 @@ fn threads_hold_a_chunk_each() {
         let mut file = &file;
         file.rewind().unwrap();
         let mut reader = streams.open("snapshot", file).unwrap();
-        reader.verify_on(threads).unwrap();
+        reader.verify().unwrap();
         assert_eq!(reader.copy_to(&mut std::io::sink(), threads).unwrap(), 8 << 20);
     });
     assert!(count.peak < PEAK, "reading took {}", count.peak);

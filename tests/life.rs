@@ -14,7 +14,7 @@ fn an_entry_survives_a_restart_and_a_rotation() -> Result<(), Box<dyn std::error
     let keyring = Keyring::create(&keys, &me, Protector::none(), &[])?;
     let mut change = Change::new();
     change.push(LogId::new(1, Era::term(1)), |entry| entry.extend_from_slice(b"hunter2"))?;
-    Store::open_or_create(&log, &keyring, options())?.apply(change)?;
+    Store::create(&log, &keyring, options())?.apply(change)?;
     let first = keyring.status().deks[0].id;
     drop(keyring);
 

@@ -235,7 +235,7 @@ pub enum Request {
         payloads: Vec<Resealed>,
     },
     /// Makes the lock record's pending unlock key the only one. Created by
-    /// [`Cluster::confirm_unlock_key`](super::Cluster::confirm_unlock_key), for an operator who has typed it.
+    /// [`KeyIntent::confirm`](super::KeyIntent::confirm), for an operator who has typed it.
     #[non_exhaustive]
     ConfirmUnlockKey {
         /// Version of the lock record with the pending key.

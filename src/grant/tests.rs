@@ -59,12 +59,11 @@ fn a_target_stays_below_its_directory() {
 
 #[test]
 fn targets_conflict_as_files_do() {
-    let conflict = |a: &str, b: &str| Target::new(a).unwrap().conflicts(&Target::new(b).unwrap());
-    assert!(conflict("a", "a") && conflict("a", "a/b") && conflict("a/b/c", "a/b"));
-    assert!(!conflict("a", "ab") && !conflict("a/b", "a/c") && !conflict("a.b", "a/b"));
     for (targets, fit) in [
         (&["a", "a"][..], false),
         (&["a/b", "a-b", "a"], false),
+        (&["a/b/c", "a/b"], false),
+        (&["a/b", "a/c", "a.b"], true),
         (&["a", "b", "ab", "a.c", "c/a"], true),
         (&["x/y/z", "x/y"], false),
     ] {

@@ -162,7 +162,6 @@ fn an_exposed_recovery_key_never_reads_the_card_of_its_successor() {
     assert_eq!(node.refused(&KeyIntent::drop_recovery(&old)), KeyRefusal::Strands);
     let again = KeyIntent::enroll_recovery(&old.card(), &second);
     assert_eq!(node.refused(&again), KeyRefusal::RecoveryKeyUsed);
-    node.replica.view().set_recovery(Some(&new.card())).unwrap_err();
     let at_once = Request::set_lock(node.record().with_recovery(&new.card()).unwrap());
     assert_eq!(node.guarded(&at_once), KeyRefusal::RecoveryExposed);
 

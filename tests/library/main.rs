@@ -17,7 +17,6 @@ mod earlier_keys;
 mod earlier_store;
 mod earlier_swarm;
 mod exposed_locks;
-mod first_start;
 mod forged_log;
 mod fuzz_regressions;
 mod kept_spare;

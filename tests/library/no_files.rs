@@ -20,7 +20,7 @@ fn key_files_and_stores_are_refused_and_nothing_is_written() {
             create(path.into()).map(drop),
             Keyring::open(path, &me, LockPolicy::Locked).map(drop),
             Keyring::open_read_only(path, &me, LockPolicy::Locked).map(drop),
-            Store::open_or_create(path, &keyring, Options::new("raft")).map(drop),
+            Store::create(path, &keyring, Options::new("raft")).map(drop),
             Store::open(path, &keyring, Options::new("raft")).map(drop),
         ] {
             let Err(Error::Io { source, .. }) = &result else { panic!("{result:?}") };

@@ -57,14 +57,8 @@ fn batches_that_are_sealed_dropped_or_fail() {
         }
         batch
     };
-    wiped("sealed", &SECRETS, || drop(batch(50).seal().unwrap().durable()));
+    wiped("sealed", &SECRETS, || batch(50).seal().unwrap().durable());
     wiped("dropped unsealed", &SECRETS, || drop(batch(50)));
-    wiped("dropped unsealed, in the memory of another", &SECRETS, || {
-        let memory = batch(3).seal().unwrap().durable();
-        let mut batch = batch(2).with_buffer(memory);
-        let pushed = batch.push(LogId::new(1, TERM), |out| out.extend_from_slice(&PLAIN));
-        assert!(pushed.is_err());
-    });
     wiped("an entry that fails", &SECRETS, || {
         let mut batch = log.batch(LogId::START);
         for _ in 0..3 {

@@ -308,20 +308,20 @@ impl Trial<'_> {
             let mut next = from;
             while next <= state.last.index {
                 let cursor = store.cursor(next..).expect("not purged");
-                let mut cursor = cursor.limit_entries(entries).limit_bytes(bytes);
+                let mut cursor = cursor.limit_bytes(bytes);
                 let mut given = (0, 0);
                 let read = cursor.read(|id, plain| {
                     assert_eq!(plain, payload(id));
                     found.push(id);
                     given = (given.0 + 1, given.1 + plain.len() as u64);
-                    let flow = id.index % 9 == stop;
+                    let flow = id.index % 9 == stop || given.0 == entries;
                     Ok::<_, Error>(if flow {
                         ControlFlow::Break(())
                     } else {
                         ControlFlow::Continue(())
                     })
                 });
-                assert!(given.0 <= entries && (given.1 <= bytes || given.0 == 1), "{given:?}");
+                assert!(given.1 <= bytes || given.0 == 1, "{given:?}");
                 assert_eq!(cursor.position(), next + given.0);
                 match read {
                     Ok(more) => {

@@ -88,6 +88,14 @@ fn after(mut state: Cluster, request: Request) -> Cluster {
     state
 }
 
+/// Returns the request that sets or removes the recovery key.
+fn set_recovery(state: &Cluster, card: Option<&crate::key::RecoveryCard>) -> Request {
+    let lock = state.lock_record().unwrap();
+    Request::set_lock(
+        card.map_or_else(|| lock.without_recovery(), |it| lock.with_recovery(it)).unwrap(),
+    )
+}
+
 fn secret(name: &str) -> SecretId {
     SecretId::new(name).unwrap()
 }

@@ -115,7 +115,7 @@ fn a_node_gets_what_it_missed_or_all() {
         bench.run(&format!("t{round}"), "v2", "w1");
     }
     let dispatch = bench.dispatch("w1", Some(start));
-    assert_eq!(dispatch.scope(), Scope::Since(start));
+    assert_eq!(dispatch.scope, Scope::Since(start));
     assert_eq!(dispatch.secrets().count(), 2, "each payload once");
     // Two tasks and a payload each time: more than is remembered.
     for round in 0..30 {
@@ -124,7 +124,7 @@ fn a_node_gets_what_it_missed_or_all() {
     }
     let complete = |since| {
         let dispatch = bench.dispatch("w1", Some(since));
-        dispatch.scope() == Scope::Complete
+        dispatch.scope == Scope::Complete
     };
     let sequence = bench.sent("w1", None).1;
     assert!(complete(start));
@@ -134,7 +134,7 @@ fn a_node_gets_what_it_missed_or_all() {
     assert!(complete(0));
     // After a restart, only an up-to-date node gets an incremental assignment.
     let again = Cluster::decode(bench.cluster.encode().expose()).unwrap();
-    let scope = |since| again.dispatch(&node("w1"), &since_then(Some(since))).unwrap().scope();
+    let scope = |since| again.dispatch(&node("w1"), &since_then(Some(since))).unwrap().scope;
     assert_eq!(scope(sequence), Scope::Since(sequence));
     assert_eq!(scope(sequence - 1), Scope::Complete);
 }

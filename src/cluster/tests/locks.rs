@@ -1,7 +1,7 @@
 //! Tests of how a new lock record is reported, and of which keys it leaves exposed.
 
 use super::*;
-use crate::key::RecoveryKey;
+use crate::key::{RecoveryCard, RecoveryKey};
 
 type Next = fn(&LockRecord) -> Result<LockRecord>;
 
@@ -26,6 +26,14 @@ fn set(bench: &mut Bench, record: LockRecord) -> String {
 fn change(bench: &mut Bench, next: Next) -> String {
     let record = next(bench.cluster.lock_record().unwrap()).unwrap();
     set(bench, record)
+}
+
+fn enroll(bench: &Bench, card: &RecoveryCard) -> Request {
+    Request::set_lock(bench.cluster.lock_record().unwrap().with_recovery(card).unwrap())
+}
+
+fn restart(bench: &mut Bench) {
+    bench.cluster = Cluster::decode(bench.cluster.encode().expose()).unwrap();
 }
 
 /// Returns a cluster whose only manager was locked before the first record came.
@@ -68,22 +76,20 @@ fn a_recovery_key_that_was_removed_is_not_set_again() {
     for removal in [LockRecord::without_recovery, RECOVERY, LockRecord::turned_off] {
         let (mut bench, card) = (locked(), RecoveryKey::generate().unwrap().card());
         for _ in 0..2 {
-            bench.ok(bench.cluster.set_recovery(Some(&card)).unwrap());
+            bench.ok(enroll(&bench, &card));
         }
         change(&mut bench, removal);
         set(&mut bench, LockRecord::locked(10, &UnlockKey::generate().unwrap()));
-        let cluster = Cluster::decode(bench.cluster.encode().expose()).unwrap();
-        assert!(matches!(cluster.set_recovery(Some(&card)), Err(Error::Misuse(_))));
-        let by_hand = cluster.lock_record().unwrap().with_recovery(&card).unwrap();
-        assert!(bench.refused(Request::set_lock(by_hand)).to_string().contains("removed before"));
-        cluster.set_recovery(Some(&RecoveryKey::generate().unwrap().card())).unwrap();
+        restart(&mut bench);
+        assert!(matches!(bench.refused(enroll(&bench, &card)), Refusal::State(_)));
+        change(&mut bench, RECOVERY);
     }
 }
 
 #[test]
 fn a_key_file_with_a_removed_recovery_key_is_adopted_without_it() {
     let (mut bench, card) = (locked(), RecoveryKey::generate().unwrap().card());
-    bench.ok(bench.cluster.set_recovery(Some(&card)).unwrap());
+    bench.ok(enroll(&bench, &card));
     change(&mut bench, LockRecord::without_recovery);
     let held = bench.cluster.lock_record().unwrap().with_recovery(&card).unwrap();
     let version = held.version();
@@ -97,11 +103,15 @@ fn the_last_64_recovery_keys_are_remembered() {
     let mut bench = locked();
     let cards: Vec<_> = (0..66).map(|_| RecoveryKey::generate().unwrap().card()).collect();
     for card in &cards {
-        bench.ok(bench.cluster.set_recovery(Some(card)).unwrap());
+        bench.ok(enroll(&bench, card));
     }
-    let cluster = Cluster::decode(bench.cluster.encode().expose()).unwrap();
-    let is_refused = [0, 1, 64, 65].map(|n| cluster.set_recovery(Some(&cards[n])).is_err());
-    assert_eq!(is_refused, [false, true, true, false]);
+    restart(&mut bench);
+    for n in [1, 64] {
+        assert!(matches!(bench.refused(enroll(&bench, &cards[n])), Refusal::State(_)));
+    }
+    for n in [65, 0] {
+        bench.ok(enroll(&bench, &cards[n]));
+    }
 }
 
 #[test]

@@ -128,40 +128,6 @@ impl From<std::io::Error> for IoOrSeal {
     }
 }
 
-#[test]
-fn a_batch_can_use_the_memory_of_the_one_before() {
-    let keyring = keyring();
-    let log = raft(&keyring).log();
-    let mut batch = log.batch(LogId::START);
-    batch.push(entry(1, 1), |out| out.extend_from_slice(&[7; 5000])).unwrap();
-    let sealed = batch.seal().unwrap();
-    let memory = sealed.bytes().as_ptr();
-    let buffer = sealed.durable();
-    assert!(buffer.is_empty());
-    let mut batch = log.batch(entry(1, 1)).with_buffer(buffer);
-    batch.push(entry(2, 1), |out| out.extend_from_slice(&[8; 5000])).unwrap();
-    let sealed = batch.seal().unwrap();
-    assert_eq!(sealed.bytes().as_ptr(), memory);
-    let mut record = sealed.bytes().to_vec();
-    assert_eq!(log.open_in_place(entry(2, 1), Era::term(1), &mut record).unwrap(), [8; 5000]);
-}
-
-#[test]
-fn memory_that_comes_late_takes_over_what_was_pushed() {
-    let keyring = keyring();
-    let log = raft(&keyring).log();
-    let mut batch = log.batch(LogId::START);
-    batch.push(entry(1, 1), |out| out.extend_from_slice(b"first")).unwrap();
-    let mut batch = batch.with_buffer(crate::secret::SecretBytes::from(&b"of another"[..]));
-    batch.push(entry(2, 1), |out| out.extend_from_slice(b"second")).unwrap();
-    let sealed = batch.seal().unwrap();
-    for (record, plain) in sealed.records().zip([&b"first"[..], b"second"]) {
-        let prev = Era::term(record.id.index - 1);
-        let mut bytes = record.bytes.to_vec();
-        assert_eq!(log.open_in_place(record.id, prev, &mut bytes).unwrap(), plain);
-    }
-}
-
 /// Returns a batch of 70 records of three eras, as they are stored.
 fn stored(log: &Log) -> Vec<(LogId, Vec<u8>)> {
     let mut batch = log.batch(LogId::new(9, Era::term(1)));
@@ -242,17 +208,14 @@ fn the_first_record_that_does_not_open_is_told() {
 }
 
 #[test]
-fn a_batch_counts_its_records_and_returns_its_buffer_empty() {
+fn a_batch_counts_its_records() {
     let log = raft(&keyring()).log();
-    let mut batch =
-        log.batch(LogId::START).with_buffer(crate::secret::SecretBytes::with_capacity(4096));
+    let mut batch = log.batch(LogId::START);
     assert_eq!((batch.len(), batch.is_empty()), (0, true));
     for index in 1..=2 {
         batch.push(entry(index, 1), |out| out.extend_from_slice(b"entry")).unwrap();
     }
     assert_eq!((batch.len(), batch.is_empty()), (2, false));
-    let buffer = batch.seal().unwrap().durable();
-    assert!(buffer.is_empty() && buffer.capacity() >= 4096);
 }
 
 #[test]
@@ -271,16 +234,4 @@ fn an_encoder_writes_a_plaintext_through_buf_mut() {
     batch.push(entry(1, 1), write).unwrap();
     let mut record = batch.seal().unwrap().bytes().to_vec();
     assert_eq!(log.open_in_place(entry(1, 1), Era::NONE, &mut record).unwrap(), b"entry!!");
-}
-
-#[test]
-fn opening_in_bulk_reports_progress_after_each_long_record() {
-    let log = raft(&keyring()).log();
-    let mut stored = [1, 2].map(|n| sealed(&log, entry(n, 1), n - 1, &vec![7; 256 << 10]));
-    let mut records: Vec<_> =
-        (1..).zip(&mut stored).map(|(n, record)| (entry(n, 1), &mut record[..])).collect();
-    let mut told = Vec::new();
-    let threads = core::num::NonZeroUsize::MIN;
-    log.open_bulk(LogId::START, &mut records, threads, |open| told.push(open)).unwrap();
-    assert_eq!(told, [1, 2]);
 }

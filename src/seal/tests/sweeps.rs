@@ -30,7 +30,7 @@ fn what_is_in_flight_holds_its_dek() {
         batch.push(entry(1, 1), |out| out.extend_from_slice(b"entry")).unwrap();
         batch.seal().unwrap()
     };
-    holds("a batch", &keyring, batch(), |sealed| drop(sealed.durable()));
+    holds("a batch", &keyring, batch(), |sealed| sealed.durable());
     holds("a batch that is dropped", &keyring, batch(), drop);
     let one = |bytes: &mut [u8]| log.seal_in_place(entry(1, 1), Era::NONE, bytes).unwrap();
     holds("a record", &keyring, one(&mut [0; 50]), InFlight::durable);

@@ -61,7 +61,7 @@ fn a_stream_is_the_same_on_any_number_of_threads() {
                 assert!(by_hand == plain, "{len} bytes on {count} threads");
 
                 let mut reader = streams.open("s", Cursor::new(file.get_ref())).unwrap();
-                reader.verify_on(threads(count)).unwrap();
+                reader.verify().unwrap();
                 // A part is read alone.
                 let mut read = vec![0; before];
                 reader.read_exact(&mut read).unwrap();
@@ -87,7 +87,7 @@ fn nothing_of_a_chunk_that_was_altered_is_written() {
         let altered = flipped(&stream, 8 * at);
         for count in [1, 2, 4] {
             let mut reader = streams.open("s", Cursor::new(&altered)).unwrap();
-            assert!(matches!(reader.verify_on(threads(count)), Err(Error::Unauthentic)));
+            assert!(matches!(reader.verify(), Err(Error::Unauthentic)));
             let mut read = Vec::new();
             let copied = reader.copy_to(&mut read, threads(count));
             assert!(matches!(copied, Err(Error::Unauthentic)));
@@ -143,77 +143,5 @@ fn a_copy_that_failed_leaves_nothing_that_can_be_finished() {
             matches!(copied, Err(Error::Stream(e)) if e.kind() == io::ErrorKind::ConnectionReset)
         );
         assert!(matches!(writer.finish(LogId::START, b""), Err(Error::Poisoned)));
-    }
-}
-
-/// Records of many lengths, their entries, and the plaintexts.
-fn many(log: &Log, count: usize) -> (Vec<LogId>, Vec<Vec<u8>>, Vec<Vec<u8>>) {
-    let noise = pattern(count);
-    let len = |i: usize| usize::from(noise[i]) * if i.is_multiple_of(97) { 300 } else { 1 };
-    let plain: Vec<_> = (0..count).map(|i| pattern(len(i))).collect();
-    let ids: Vec<_> = (0..count).map(|i| entry(1 + i as u64, 1 + i as u64 / 700)).collect();
-    let mut sealed: Vec<_> =
-        plain.iter().map(|p| [&[0; RECORD_OVERHEAD], &p[..]].concat()).collect();
-    // Sealed in batches of other lengths than they are opened in.
-    let mut after = LogId::START;
-    for (ids, sealed) in ids.chunks(450).zip(sealed.chunks_mut(450)) {
-        log.seal_batch(after, &mut named(ids, sealed)).unwrap().durable();
-        after = *ids.last().unwrap();
-    }
-    (ids, plain, sealed)
-}
-
-fn named<'a>(ids: &[LogId], records: &'a mut [Vec<u8>]) -> Vec<(LogId, &'a mut [u8])> {
-    ids.iter().copied().zip(records.iter_mut().map(|record| &mut record[..])).collect()
-}
-
-#[test]
-fn many_records_open_on_any_number_of_threads() {
-    let log = raft(&keyring()).log();
-    for count in [0, 1, 4095, 4096, 4097, 20_000] {
-        let (ids, plain, sealed) = many(&log, count);
-        for workers in [1, 2, 7] {
-            let mut records = sealed.clone();
-            let mut told = vec![0];
-            log.open_bulk(LogId::START, &mut named(&ids, &mut records), threads(workers), |open| {
-                told.push(open);
-            })
-            .unwrap();
-            assert!(records.iter().zip(&plain).all(|(record, plain)| record[41..] == plain[..]));
-            assert_eq!(told.last(), Some(&count));
-            assert!(told[1..].is_empty() == (count == 0) && told.is_sorted_by(|a, b| a < b));
-            assert!(count < 20_000 || told.len() > 10, "{} calls", told.len());
-        }
-    }
-}
-
-#[test]
-fn the_first_record_that_does_not_open_is_named() {
-    let log = raft(&keyring()).log();
-    let (ids, plain, sealed) = many(&log, 9000);
-    for workers in [1, 2, 4] {
-        for (wrong, later) in [(0, 8999), (4999, 5000), (8500, 8999), (8999, 8999)] {
-            let mut records = sealed.clone();
-            records[later][5] ^= 1;
-            records[wrong][30] ^= 1;
-            let before = records.clone();
-            let mut open = 0;
-            let records_of = &mut named(&ids, &mut records);
-            let (number, error) = log
-                .open_bulk(LogId::START, records_of, threads(workers), |now| open = now)
-                .unwrap_err();
-            assert_eq!(number, wrong);
-            let unknown = wrong == later;
-            assert!(matches!(error, Error::Unauthentic) != unknown, "{error}");
-            assert!(matches!(error, Error::UnknownDek(_)) == unknown, "{error}");
-            assert!(open <= wrong);
-            for (i, record) in records.iter().enumerate() {
-                let opened = record[41..] == plain[i];
-                assert!(opened || *record == before[i], "{i}");
-                assert!(i >= wrong || opened, "{i}");
-            }
-            assert_eq!(records[wrong], before[wrong]);
-            assert_eq!(records[later], before[later]);
-        }
     }
 }

@@ -47,12 +47,12 @@ fn a_cursor_reads_up_to_a_truncation_and_then_names_it() {
 }
 
 #[test]
-fn a_cursor_does_not_fail_for_an_entry_beyond_its_limit() {
+fn a_cursor_does_not_fail_for_an_entry_after_its_stop() {
     let (_disk, _keyring, store) = fresh();
     store.apply(entries(1..=9, 1)).unwrap();
-    let mut cursor = store.cursor(..).unwrap().limit_entries(3);
+    let mut cursor = store.cursor(..).unwrap();
     store.apply(change(|change| change.truncate(4))).unwrap();
-    let (seen, more) = step(&mut cursor, 0);
+    let (seen, more) = step(&mut cursor, 3);
     assert_eq!((seen, more.unwrap()), (vec![1, 2, 3], true));
 }
 

@@ -32,8 +32,8 @@ fn a_cursor_has_limits_and_continues() {
             .unwrap();
         (seen, more)
     };
-    let mut cursor = store.cursor(3..=12).unwrap().limit_entries(4);
-    assert_eq!(take(&mut cursor, 99), (vec![3, 4, 5, 6], true));
+    let mut cursor = store.cursor(3..=12).unwrap();
+    assert_eq!(take(&mut cursor, 4), (vec![3, 4, 5, 6], true));
     // What comes later is not in it.
     store.apply(entries(41..=45, 1)).unwrap();
     assert_eq!(take(&mut cursor, 2), (vec![7, 8], true));
@@ -123,11 +123,15 @@ fn a_reader_beside_a_truncation_sees_one_log() {
             }
         }
     });
-    let mut cursor = store.cursor(190..).unwrap().limit_entries(20);
+    let mut cursor = store.cursor(190..).unwrap();
     let mut count = 0;
     let mut each = |_: LogId, _: &[u8]| {
         count += 1;
-        Ok::<_, Error>(ControlFlow::Continue(()))
+        Ok::<_, Error>(if count % 20 == 0 {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        })
     };
     cursor.read(&mut each).unwrap();
     let mut change = Change::new();
@@ -148,8 +152,10 @@ fn a_reader_beside_a_truncation_sees_one_log() {
 fn a_truncation_below_what_was_given_is_told_also_after_later_ones() {
     let (_disk, _keyring, store) = fresh();
     store.apply(entries(1..=30, 1)).unwrap();
-    let mut cursor = store.cursor(1..).unwrap().limit_entries(10);
-    cursor.read(|_, _| Ok::<_, Error>(ControlFlow::Continue(()))).unwrap();
+    let mut cursor = store.cursor(1..).unwrap();
+    let flow =
+        |id: LogId| if id.index == 10 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
+    cursor.read(|id, _| Ok::<_, Error>(flow(id))).unwrap();
     for (term, from) in [(2, 5), (3, 20), (4, 25)] {
         let mut change = entries(from..=30, term);
         change.truncate(from);

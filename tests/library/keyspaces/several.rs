@@ -119,10 +119,7 @@ fn another_stores_rotation_never_keeps_a_store_from_opening() {
                 run_alone(&stores[0]).unwrap_err();
             }
         });
-        let opened = (0..100).try_for_each(|_| {
-            drop(open(&disk, &keyring, "1")?);
-            Store::open_or_create(at(&disk, "1"), &keyring, options("1")).map(drop)
-        });
+        let opened = (0..200).try_for_each(|_| open(&disk, &keyring, "1").map(drop));
         is_done.store(true, Ordering::Relaxed);
         opened.unwrap();
     });

@@ -54,7 +54,7 @@ fn a_store_restarts_while_another_stores_run_reseals_it() {
     let restart = || {
         let mut other = other.lock().unwrap();
         *other = None;
-        *other = Some(Store::open_or_create(at(&disk, "1"), &keyring, options("1")).unwrap());
+        *other = Some(open(&disk, &keyring, "1").unwrap());
     };
     thread::scope(|scope| {
         let mut rotation = stores[0].rotation().also(show).budget(100).rate(10_000);

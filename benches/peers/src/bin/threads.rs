@@ -1,5 +1,5 @@
-//! Measures the gain from a second thread: a stream of 64 MiB in memory, and 100,000 small records, on one thread
-//! and on two, in turn. And how fast two threads are that share a keyring, beside two that have one each.
+//! Measures the gain from a second thread: a stream of 64 MiB in memory, on one thread and on two, in turn.
+//! And how fast two threads are that share a keyring, beside two that have one each.
 //!
 //! `cargo run --release --bin threads`
 
@@ -16,7 +16,6 @@ use nodeseal::seal::{Era, LogId, RECORD_OVERHEAD, STREAM_HEADER_LEN};
 use nodeseal::{Identity, Keyring, Keyspace, Protector};
 
 const STREAM: usize = 64 << 20;
-const RECORDS: usize = 100_000;
 const SIZE: usize = 64;
 const TERM: Era = Era::term(1);
 const FIRST: LogId = LogId::new(1, TERM);
@@ -46,12 +45,6 @@ fn time<T, E: Error + 'static>(call: impl FnOnce() -> std::result::Result<T, E>)
     let start = Instant::now();
     call()?;
     Ok(start.elapsed().as_secs_f64() * 1e3)
-}
-
-/// The records in `memory`, and their entries.
-fn split(memory: &mut [u8]) -> Vec<(LogId, &mut [u8])> {
-    let ids = (1..).map(|index| LogId::new(index, TERM));
-    ids.zip(memory.chunks_mut(RECORD_OVERHEAD + SIZE)).collect()
 }
 
 fn keyring() -> Result<Keyring> {
@@ -118,7 +111,7 @@ fn share() -> Result {
 fn main() -> Result {
     let keyring = keyring()?;
     let raft = keyring.keyspace("raft")?;
-    let (streams, log) = (raft.streams(), raft.log());
+    let streams = raft.streams();
     println!("| | one thread, ms | two, ms | times faster |\n|---|---|---|---|");
 
     let plain = vec![7; STREAM];
@@ -130,23 +123,11 @@ fn main() -> Result {
             writer.finish(LogId::START, b"").map(|(_, stream)| stream.durable())
         })
     })?;
-    compare("stream, verified", |threads| {
-        time(|| streams.open("snapshot", Cursor::new(&sealed[..]))?.verify_on(threads))
-    })?;
     let mut read = vec![7; STREAM];
     compare("stream, read", |threads| {
         time(|| {
             streams.open("snapshot", Cursor::new(&sealed[..]))?.copy_to(&mut &mut read[..], threads)
         })
-    })?;
-
-    let after = LogId::new(0, TERM);
-    let mut sealed = vec![7; RECORDS * (RECORD_OVERHEAD + SIZE)];
-    log.seal_batch(after, &mut split(&mut sealed))?.durable();
-    compare("100,000 records of 64 B, opened", |threads| {
-        let mut memory = sealed.clone();
-        let mut records = split(&mut memory);
-        time(|| log.open_bulk(after, &mut records, threads, |_| ()).map_err(|(_, error)| error))
     })?;
     share()
 }

@@ -70,12 +70,12 @@ fn a_manager_that_joined_after_a_leak_is_cleaned_in_the_documented_order() {
     step(&managers, None);
     assert!(managers[1].view().recovery_is_exposed());
 
-    step(&managers, Some(managers[0].view().set_recovery(None).unwrap()));
+    step(&managers, Some(set_recovery(&managers[0].view(), None)));
     let _ = managers[1].keyring().rotate_dek(Reason::Leaked).unwrap();
     step(&managers, None);
     step(&managers, Some(Request::replace_unlock_key(change(&managers[0], 4))));
     step(&managers, None);
-    step(&managers, Some(managers[0].view().set_recovery(Some(&card())).unwrap()));
+    step(&managers, Some(set_recovery(&managers[0].view(), Some(&card()))));
     let view = managers[0].view();
     assert!(view.lagging_nodes().is_empty() && !view.recovery_is_exposed());
     assert!(view.payload_keys().iter().all(|key| !key.exposed));

@@ -29,7 +29,7 @@ fn leak(replica: &Replica, byte: u8) {
 
 fn enroll(replica: &Replica) {
     let card = RecoveryKey::generate().unwrap().card();
-    change(replica, replica.view().set_recovery(Some(&card)).unwrap());
+    change(replica, set_recovery(&replica.view(), Some(&card)));
 }
 
 fn duties(replica: &Replica) -> Vec<Duty> {
@@ -100,7 +100,7 @@ fn a_manager_that_joins_after_a_leak_replaces_what_the_recovery_key_has_opened()
     leak(&replica, 2);
     rotate(&replica, 3);
     let (lock, exposed) = (record(&replica), replica.view().encode());
-    change(&replica, replica.view().set_recovery(None).unwrap());
+    change(&replica, set_recovery(&replica.view(), None));
     for sees_it_exposed in [true, false] {
         let (late, store) = joined(&lock);
         late.keyring().attach("tls", b"key").unwrap();

@@ -124,7 +124,9 @@ pub(super) fn work(dir: &Path) -> impl Sized + use<> {
     let recovery = RecoveryKey::combine(&recovery.split(2, 3).unwrap()).unwrap();
     super::note(&recovery.to_text().as_bytes()["NSRECOVERY-1".len()..]);
     let recovery = RecoveryKey::from_text(&recovery.to_text()).unwrap();
-    propose(replica.view().set_recovery(Some(&recovery.card())).unwrap());
+    propose(Request::set_lock(
+        replica.view().lock_record().unwrap().with_recovery(&recovery.card()).unwrap(),
+    ));
     replica.maintain().unwrap();
 
     let worker = NodeKey::generate().unwrap();

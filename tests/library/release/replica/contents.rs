@@ -144,8 +144,20 @@ fn node(cluster: &Cluster, info: &NodeInfo) -> Value {
 
 fn lock(cluster: &Cluster) -> Option<Value> {
     let record = cluster.lock_record()?;
-    let settable = |byte: &u8| cluster.set_recovery(Some(&recovery_key(*byte).card())).is_ok();
     let lagging = cluster.lagging_nodes();
+    // Only a refusal shows that the state remembers a removed key.
+    let is_accepted = |record| {
+        let command = Command::new(Time::default(), "", Request::set_lock(record));
+        Cluster::decode(cluster.encode().expose())
+            .unwrap()
+            .apply(u64::MAX - 1, command)
+            .result
+            .is_ok()
+    };
+    let may_enroll = lagging.is_empty() && !cluster.recovery_is_exposed();
+    let settable = |byte: &u8| {
+        may_enroll && record.with_recovery(&recovery_key(*byte).card()).is_ok_and(is_accepted)
+    };
     let lagging = lagging.iter().map(|lag| json!([lag.node.as_str(), lag.since.nanos()]));
     Some(json!({
         "version": record.version(),

@@ -71,7 +71,7 @@ fn a_card_leaks_until_the_exposed_recovery_key_is_gone() {
     leak(&replica, 2);
     let between = put_card(&replica, "w2");
     assert!(duties(&replica).contains(&Duty::ReplaceNodeKeys(vec![before.clone()])));
-    change(&replica, replica.view().set_recovery(None).unwrap());
+    change(&replica, set_recovery(&replica.view(), None));
     put_card(&replica, "w3");
     assert!(
         duties(&forget(&disk, &replica)).contains(&Duty::ReplaceNodeKeys(vec![before, between]))
