@@ -5,6 +5,7 @@
 
 mod advice;
 mod backup;
+mod cause;
 mod data_keys;
 mod saved;
 mod text;
@@ -14,24 +15,24 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 pub use self::backup::BackupRefusal;
-pub(crate) use self::backup::{NO_BACKUP, NO_DATA};
+pub use self::cause::ErrorCause;
 pub use self::data_keys::DataKeysError;
 pub use self::saved::SavedFault;
 use crate::length::wide;
 
-/// The text of the system error for a path that names a link, a pipe or a device. It has advice of its own.
-pub(crate) const NOT_PLAIN: &str = "not a plain file, but a link, a pipe or a device";
+/// The system error for a path that names a link, a pipe or a device. It has advice of its own.
+#[derive(Debug)]
+pub(crate) struct NotPlain;
 
-/// The subject of the errors for a committed key command that does not decode. It has a text of its own.
-pub(crate) const UNDECODED: &str = "a key command";
+impl std::error::Error for NotPlain {}
 
 /// The result type of this crate's fallible calls.
 pub type Result<T, E = Error> = core::result::Result<T, E>;
 
 /// The error type of this crate.
 ///
-/// The text is meant for humans and is not part of the API. Match on the variant, or on [`Error::kind`].
-/// [`Error::advice`] returns the next step, to print after it.
+/// The text is meant for humans and is not part of the API. Match on the variant, [`Error::kind`] or
+/// [`Error::exact_cause`]. [`Error::advice`] returns the next step, to print after it.
 ///
 /// # Examples
 ///
@@ -65,6 +66,8 @@ pub enum Error {
         what: &'static str,
         /// The location of the corruption.
         location: ErrorLocation,
+        /// The cause, if it has a remedy of its own.
+        cause: Option<ErrorCause>,
     },
     /// The data is authentic, but older than related data shows it must be: an earlier copy was restored.
     RolledBack {
@@ -74,6 +77,8 @@ pub enum Error {
         found: u64,
         /// The minimum value that it must have.
         expected: u64,
+        /// The cause, if it has a remedy of its own.
+        cause: Option<ErrorCause>,
     },
     /// The file, or the log in the directory, is under a DEK that was exposed, and is not known to be unchanged since
     /// that was declared: an attacker who has the DEK may have written it.
@@ -84,6 +89,8 @@ pub enum Error {
         what: &'static str,
         /// The value that was found, such as a version number.
         found: String,
+        /// The cause, if it has a remedy of its own.
+        cause: Option<ErrorCause>,
     },
     /// A slot of the key file asks for higher Argon2id costs than the caller's ceiling, and no other slot opened.
     /// Nothing was computed for it.
@@ -145,7 +152,7 @@ pub enum Error {
     Unanchored(String),
     /// The operating system refused a file operation.
     Io {
-        /// The operation: `open`, `write`, `sync`, …
+        /// The name of the operation: `open`, `read`, `write`, `sync`, `lock`, `chown`, `mount`, …
         op: &'static str,
         /// The file or directory.
         path: PathBuf,
@@ -316,6 +323,20 @@ pub enum Misuse {
     },
     /// The uses that [`Keyspace::reserve`](crate::Keyspace::reserve) reserved are consumed. Nothing was sealed.
     Unreserved,
+    /// The first release's key file has a passphrase that was neither given nor given up.
+    PassphraseLeft,
+    /// A file system that the delivery did not mount is on a task's directory.
+    ForeignMount,
+    /// The Swarm manager is not locked, so there is no lock to turn off.
+    ManagerNotLocked,
+    /// The Swarm manager's new unlock key is its current one.
+    SameUnlockKey,
+    /// The Swarm manager is already the only one of its cluster.
+    OnlyManager,
+    /// The Swarm manager was removed from its cluster, and cannot begin a new one.
+    RemovedManager,
+    /// Other nodes could not reach the Swarm manager at its new address.
+    UnreachableAddress,
 }
 
 impl Misuse {
@@ -392,11 +413,19 @@ impl Error {
     }
 
     pub(crate) fn corrupted(what: &'static str) -> Self {
-        Self::Corrupted { what, location: ErrorLocation::default() }
+        Self::Corrupted { what, location: ErrorLocation::default(), cause: None }
+    }
+
+    pub(crate) const fn rolled_back(what: &'static str, found: u64, expected: u64) -> Self {
+        Self::RolledBack { what, found, expected, cause: None }
+    }
+
+    pub(crate) const fn older_key_file(found: u64, expected: u64) -> Self {
+        Self::rolled_back("key file", found, expected).because(ErrorCause::OlderKeyFile)
     }
 
     pub(crate) fn unsupported(what: &'static str, found: impl fmt::Display) -> Self {
-        Self::Unsupported { what, found: found.to_string() }
+        Self::Unsupported { what, found: found.to_string(), cause: None }
     }
 
     pub(crate) const fn earlier(what: &'static str) -> Self {

@@ -449,7 +449,7 @@ pub trait File: fmt::Debug + Send + Sync {
 pub trait Lock: fmt::Debug + Send + Sync {}
 
 pub(crate) fn not_plain() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidInput, crate::error::NOT_PLAIN)
+    io::Error::new(io::ErrorKind::InvalidInput, crate::error::NotPlain)
 }
 
 /// Returns the directory that holds `path`.

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::line::{self, Before, Line, MAX_LINE};
 use super::{AuditAnchor, Tail};
-use crate::error::{Error, ErrorLocation, Result};
+use crate::error::{Error, ErrorCause, ErrorLocation, Result};
 use crate::fs::{File, Fs};
 use crate::secret::SecretKey;
 
@@ -88,7 +88,8 @@ pub(super) fn check(
     for at in sought.into_iter().flatten() {
         if at.place() > tail.at.place() {
             let (found, expected) = (tail.at.lines, at.lines);
-            return Err(Error::RolledBack { what: "audit file", found, expected });
+            return Err(Error::rolled_back("audit file", found, expected)
+                .because(ErrorCause::OlderAuditFile));
         }
         if at.file == tail.at.file {
             return Err(damaged(ANOTHER, path, &Tail::start()));
@@ -121,6 +122,7 @@ fn damaged(what: &'static str, path: &Path, tail: &Tail) -> Error {
     Error::Corrupted {
         what,
         location: ErrorLocation { file: Some(path.to_owned()), offset, index },
+        cause: None,
     }
 }
 

@@ -165,7 +165,7 @@ fn what_is_put_back_with_its_end_mark_shows_by_the_anchor() {
     assert!(check(&disk, None).is_ok(), "this is what the anchor is for");
     assert!(matches!(
         check(&disk, Some(&anchor)),
-        Err(Error::RolledBack { what: "audit file", found: 2, expected: 3 })
+        Err(Error::RolledBack { what: "audit file", found: 2, expected: 3, .. })
     ));
     disk.write_file(&new[0].0, &new[0].1).unwrap();
     assert_eq!(

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::Cluster;
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorCause, Result};
 use crate::fs::{Fs, Positioned, RealFs};
 use crate::grant::Incarnation;
 use crate::key::{Credential, Identity, LockRecord};
@@ -212,7 +212,13 @@ impl Backup {
         let ((cluster, facts, origin), stream) = LockedStream::open((fs, path), |facts| {
             let version: String = facts.next(MAGIC)?;
             if version != "1" && version != "2" {
-                return Err(Error::unsupported("backup version", version));
+                let error = Error::unsupported("backup version", &version);
+                let is_converted = version.ends_with('\r');
+                return Err(if is_converted {
+                    error.because(ErrorCause::LineBreaks)
+                } else {
+                    error
+                });
             }
             let cluster: String = facts.next("cluster")?;
             let (incarnation, index) = (facts.next("incarnation")?, facts.next("index")?);

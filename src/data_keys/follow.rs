@@ -3,7 +3,7 @@
 use super::DataKeys;
 use super::head::{STAMP_LEN, Stamp};
 use super::stored::Stored;
-use crate::error::{DataKeysError, Error, ErrorKind, Result};
+use crate::error::{DataKeysError, Error, ErrorCause, ErrorKind, Result};
 use crate::key::Credential;
 use crate::keyring::{Way, WayError};
 
@@ -84,7 +84,7 @@ impl DataKeys {
             let is_bare_stamp = stored.len() == STAMP_LEN && Stamp::parse(stored).is_ok();
             let is_damage = error.kind() == ErrorKind::Corrupted || self.is_source_of(stored);
             return Err(if is_damage && !is_bare_stamp {
-                Error::corrupted(DAMAGED)
+                Error::corrupted(DAMAGED).because(ErrorCause::StoredKeys)
             } else {
                 error
             }
@@ -96,7 +96,9 @@ impl DataKeys {
         let other = unlock(cluster)?;
         let (found, expected) = (other.set.leaks, self.set.leaks);
         if found < expected {
-            return Err(Error::RolledBack { what: "count of leaks", found, expected }.into());
+            return Err(Error::rolled_back("count of leaks", found, expected)
+                .because(ErrorCause::ForgottenLeak)
+                .into());
         }
         self.replace(other);
         Ok(self)

@@ -8,7 +8,7 @@
 //! ```
 
 use super::encoded;
-use crate::error::{DataKeysError, Error, Result};
+use crate::error::{DataKeysError, Error, ErrorCause, Result};
 use crate::key::DekId;
 use crate::secret::SecretBytes;
 use crate::wire::{Reader, Wire};
@@ -58,7 +58,8 @@ pub(super) fn kind(bytes: &[u8]) -> Result<(Kind, bool)> {
         if is_marked(bytes) {
             return Err(damaged());
         }
-        return Err(encoded::cause(bytes).map_or(DataKeysError::Unsealed.into(), Error::corrupted));
+        let encoded = |what| Error::corrupted(what).because(ErrorCause::EncodedValue);
+        return Err(encoded::cause(bytes).map_or(DataKeysError::Unsealed.into(), encoded));
     };
     if version != VERSION {
         return Err(Error::unsupported("version of sealed data", version));

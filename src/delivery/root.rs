@@ -15,7 +15,7 @@ use super::report::{DeliveryReport, Missing, spread};
 use super::set::Set;
 use super::tree::{self, Item};
 use super::{DeliveryError, DeliveryOptions, mount};
-use crate::error::{Error, Misuse, Result};
+use crate::error::{Error, ErrorCause, Misuse, Result};
 use crate::fs::{Fs, Lock, RealFs, is_litter};
 use crate::grant::Grant;
 use crate::key::{Identity, valid_name};
@@ -139,7 +139,8 @@ impl Root {
     /// Refuses to write payloads to a file system that `swaps`, if the options forbid that.
     pub(super) fn check_swap(&self, swaps: bool) -> Result<()> {
         if swaps && self.options.no_swap {
-            return Err(Error::unsupported("tmpfs", "noswap is required but not in effect"));
+            return Err(Error::unsupported("tmpfs", "noswap is required but not in effect")
+                .because(ErrorCause::Swap));
         }
         Ok(())
     }
@@ -150,7 +151,8 @@ impl Root {
             return Err(Error::unsupported(
                 "mount propagation",
                 "the directory is on a slave mount",
-            ));
+            )
+            .because(ErrorCause::Propagation));
         }
         Ok(())
     }
@@ -162,6 +164,7 @@ impl Root {
         let owner = add(uid, self.options.offset.0).zip(add(gid, self.options.offset.1));
         owner.ok_or_else(|| {
             Error::unsupported("owner with this offset", format!("uid {uid}, gid {gid}"))
+                .because(ErrorCause::OwnerOffset)
         })
     }
 
@@ -190,9 +193,10 @@ impl Root {
         let context = self.options.context.as_deref();
         let tmpfs = match (mount::tmpfs(self.room(items), context), context) {
             (Err(Errno::INVAL), Some(context)) => {
-                return Err(Error::unsupported("SELinux context", context));
+                return Err(Error::unsupported("SELinux context", context)
+                    .because(ErrorCause::SelinuxContext));
             }
-            (made, _) => made.map_err(failed("mount a tmpfs for", &path))?,
+            (made, _) => made.map_err(failed("mount", &path))?,
         };
         self.check_swap(tmpfs.swaps.is_some())?;
         // Until it is attached, the tmpfs disappears with its handles on any failure.
@@ -301,10 +305,7 @@ impl Root {
         let (root, missing) = if mounted {
             // Another store's may have been bound there.
             if mark.is_none() || !mount.is_whole("tmpfs", mount::SOURCE) {
-                return Err(Misuse::State(
-                    "a foreign file system is mounted on the task's directory",
-                )
-                .into());
+                return Err(Misuse::ForeignMount.into());
             }
             let root = mount::reopen(&seen).and_then(|writable| tree::open_dir(&writable, "."));
             // A mount that is a slave itself came from the master.
@@ -426,7 +427,7 @@ impl Root {
         if let Some(own) = own {
             let device = |dir: &OwnedFd| fs::fstat(dir).map(|stat| stat.st_dev);
             if device(own).map_err(stat)? != device(&seen).map_err(stat)? {
-                return Err(Misuse::State("something else is mounted over the tmpfs").into());
+                return Err(Misuse::ForeignMount.into());
             }
         }
         if !in_memory(&seen).map_err(stat)? {

@@ -356,7 +356,7 @@ impl Set {
         let (target, (uid, gid)) = (&item.grant.target, item.owner);
         if op == "chown" && error == Errno::INVAL {
             let found = format!("uid {uid}, gid {gid}");
-            return Error::Unsupported { what: "owner in this user namespace", found };
+            return Error::unsupported("owner in this user namespace", found);
         }
         self.error(op, target.as_str(), error)
     }

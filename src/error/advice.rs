@@ -2,7 +2,10 @@
 
 use std::io;
 
-use super::{Error, Misuse, NO_BACKUP, NO_DATA, NOT_PLAIN, RecoveryFault, UNDECODED};
+use super::{Error, ErrorCause, Misuse, NotPlain, RecoveryFault};
+
+const REPAIR: &str = "keep a copy of the data, then repair it or use an intact backup";
+const OLDER_COPY: &str = "check whether a file was replaced with an older copy";
 
 impl Error {
     /// Returns the operator's next step, in lower case and without a full stop.
@@ -36,44 +39,12 @@ impl Error {
             Self::KeyText(_) => "copy the key again",
             Self::Saved(_) => "check which file you passed",
             Self::Recovery(fault) => return fault.advice(),
-            // These messages name their own remedy.
-            Self::Corrupted { what: UNDECODED, .. } | Self::Unsupported { what: UNDECODED, .. } => {
-                return None;
-            }
-            Self::Corrupted { what, .. }
-                if what.contains("do not restart") || what.ends_with("a binary column") =>
-            {
-                return None;
-            }
-            Self::Corrupted { what: NO_DATA, .. } => "check the command that wrote or copied it",
-            Self::Corrupted {
-                what: NO_BACKUP | "the manifest is not UTF-8 text" | "not an integrity manifest",
-                ..
-            } => {
-                "if the file is compressed, archived or encoded, unpack it first; otherwise it is \
-                 another file, or its start is damaged"
-            }
-            Self::Unauthentic | Self::Corrupted { .. } => {
-                "keep a copy of the data, then repair it or use an intact backup"
-            }
-            Self::RolledBack { what: "count of leaks", .. } => {
-                "if you restored a backup, unlock its keys again and repeat KeyChange::Leaked"
-            }
-            Self::RolledBack { what: "key file", .. } => {
-                "if it is, move node.keys away and call Keyring::restore_spare; otherwise read the \
-                 data with Accept::OlderKeyFile, and restore it under new keys"
-            }
-            Self::RolledBack { .. } => "check whether a file was replaced with an older copy",
+            Self::Corrupted { cause: Some(cause), .. }
+            | Self::RolledBack { cause: Some(cause), .. }
+            | Self::Unsupported { cause: Some(cause), .. } => return cause.advice(),
+            Self::Unauthentic | Self::Corrupted { .. } => REPAIR,
+            Self::RolledBack { .. } => OLDER_COPY,
             Self::Exposed(_) => "restore a backup, unless nobody else could write to the disk",
-            Self::Unsupported { what: "tmpfs" | "SELinux context", .. } => {
-                "check the delivery's options against what this kernel supports"
-            }
-            Self::Unsupported { what: "mount propagation" | "owner with this offset", .. } => {
-                "check the delivery's options against the runtime's namespaces"
-            }
-            Self::Unsupported { what: "backup version", found } if found.ends_with('\r') => {
-                "its line breaks were converted, so copy the backup again in binary mode"
-            }
             Self::Unsupported { .. } => "check which program and version wrote the data",
             Self::EarlierRelease { .. } => {
                 "convert it with `nodeseal upgrade --data-dir DIR`, or with the library's `upgrade` \
@@ -124,6 +95,38 @@ impl Error {
     }
 }
 
+impl ErrorCause {
+    const fn advice(self) -> Option<&'static str> {
+        Some(match self {
+            Self::OlderKeyFile => {
+                "if it is, move node.keys away and call Keyring::restore_spare; otherwise read the \
+                 data with Accept::OlderKeyFile, and restore it under new keys"
+            }
+            Self::OlderLog | Self::LogBehindAudit | Self::OlderAuditFile => OLDER_COPY,
+            Self::ForgottenLeak => {
+                "if you restored a backup, unlock its keys again and repeat KeyChange::Leaked"
+            }
+            Self::EmptyFile => "check the command that wrote or copied it",
+            Self::OtherFormat => {
+                "if the file is compressed, archived or encoded, unpack it first; otherwise it is \
+                 another file, or its start is damaged"
+            }
+            Self::LineBreaks => {
+                "its line breaks were converted, so copy the backup again in binary mode"
+            }
+            Self::ShortStream | Self::OtherKeyspace | Self::NothingToSalvage => REPAIR,
+            Self::Swap | Self::SelinuxContext => {
+                "check the delivery's options against what this kernel supports"
+            }
+            Self::Propagation | Self::OwnerOffset => {
+                "check the delivery's options against the runtime's namespaces"
+            }
+            // These messages name their own remedy.
+            Self::KeyCommand | Self::StoredKeys | Self::EncodedValue => return None,
+        })
+    }
+}
+
 impl RecoveryFault {
     const fn advice(self) -> Option<&'static str> {
         Some(match self {
@@ -147,7 +150,7 @@ fn after_io(error: &io::Error) -> &'static str {
         Kind::StorageFull | Kind::QuotaExceeded => "free some disk space",
         Kind::ReadOnlyFilesystem => "find out why it is read-only, then mount it for writing",
         Kind::BrokenPipe => "check the program that reads it",
-        Kind::InvalidInput if error.to_string() == NOT_PLAIN => {
+        Kind::InvalidInput if error.get_ref().is_some_and(|it| it.is::<NotPlain>()) => {
             "use the file itself, or first save a pipe's data to a file"
         }
         // ENFILE and EMFILE, which have no kind.

@@ -2,10 +2,6 @@
 
 use core::fmt;
 
-/// The texts of [`Error::Corrupted`](super::Error::Corrupted) for a file that may never have been a backup.
-pub(crate) const NO_BACKUP: &str = "there is nothing that begins like a backup";
-pub(crate) const NO_DATA: &str = "there is no data, only an empty file,";
-
 /// The reason why a backup was not written. The file at its path, if there is one, is unchanged.
 ///
 /// # Examples

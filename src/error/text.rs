@@ -2,9 +2,7 @@
 
 use core::fmt;
 
-use super::{
-    Error, ErrorLocation, KeyTextFault, Misuse, NO_BACKUP, NO_DATA, RecoveryFault, UNDECODED,
-};
+use super::{Error, ErrorCause, ErrorLocation, KeyTextFault, Misuse, NotPlain, RecoveryFault};
 
 const UNDECODED_CAUSES: &str = ", and the disk is not at fault: if a later release of nodeseal wrote it, run \
      that release on this node; otherwise a program has proposed it unchecked, as through `client_write`, so \
@@ -28,23 +26,29 @@ impl fmt::Display for Error {
             Self::Recovery(fault) => fault.fmt(f),
             Self::Saved(fault) => fault.fmt(f),
             Self::Unauthentic => f.write_str("the data does not authenticate"),
-            Self::Corrupted { what: what @ (NO_BACKUP | NO_DATA), location } => {
+            Self::Corrupted {
+                what,
+                location,
+                cause: Some(ErrorCause::EmptyFile | ErrorCause::OtherFormat),
+            } => {
                 write!(f, "{what}{location}")
             }
-            Self::Corrupted { what: UNDECODED, location } => {
-                write!(f, "a key command{location} does not decode{UNDECODED_CAUSES}")
+            Self::Corrupted { what, location, cause: Some(ErrorCause::KeyCommand) } => {
+                write!(f, "{what}{location} does not decode{UNDECODED_CAUSES}")
             }
-            Self::Unsupported { what: UNDECODED, found } => {
-                write!(f, "a key command has the unknown version {found}{UNDECODED_CAUSES}")
+            Self::Unsupported { what, found, cause: Some(ErrorCause::KeyCommand) } => {
+                write!(f, "{what} has the unknown version {found}{UNDECODED_CAUSES}")
             }
-            Self::Corrupted { what, location } => write!(f, "corrupted: {what}{location}"),
-            Self::RolledBack { what: "key file", found, expected } => write!(
-                f,
-                "rolled back: the key file is at {found}, it was at {expected}; give the node a new anchor \
+            Self::Corrupted { what, location, .. } => write!(f, "corrupted: {what}{location}"),
+            Self::RolledBack { found, expected, cause: Some(ErrorCause::OlderKeyFile), .. } => {
+                write!(
+                    f,
+                    "rolled back: the key file is at {found}, it was at {expected}; give the node a new anchor \
                  only if it was just created, or restored from a nodeseal backup; otherwise the key \
                  file's spare, node.keys.spare, may be newer"
-            ),
-            Self::RolledBack { what, found, expected } => {
+                )
+            }
+            Self::RolledBack { what, found, expected, .. } => {
                 write!(f, "rolled back: the {what} is at {found}, it was at {expected}")
             }
             Self::Exposed(path) => write!(
@@ -53,12 +57,7 @@ impl fmt::Display for Error {
                  exposure was declared",
                 path.display()
             ),
-            Self::Unsupported { what, found }
-                if ["a ", "an ", "the "].iter().any(|article| what.starts_with(article)) =>
-            {
-                write!(f, "{what} is unsupported: {found}")
-            }
-            Self::Unsupported { what, found } => write!(f, "unsupported {what}: {found}"),
+            Self::Unsupported { what, found, .. } => write!(f, "unsupported {what}: {found}"),
             Self::EarlierRelease { what, path } => {
                 let path = path.as_ref().map(|path| format!(" {}", path.display()));
                 write!(f, "{what}{} was written by an earlier release", path.unwrap_or_default())
@@ -114,6 +113,12 @@ impl fmt::Display for Error {
             Self::Misuse(misuse) => misuse.fmt(f),
             Self::DataKeys(refusal) => refusal.fmt(f),
         }
+    }
+}
+
+impl fmt::Display for NotPlain {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("not a plain file, but a link, a pipe or a device")
     }
 }
 
@@ -228,6 +233,16 @@ impl fmt::Display for Misuse {
             Self::Unreserved => f.write_str(
                 "the DEK's reserved uses are consumed: call Keyspace::reserve, then seal again",
             ),
+            Self::PassphraseLeft => f.write_str(
+                "the key file has a passphrase that was not given: pass it to KeyFileUpgrade::passphrase, or \
+                 give it up with KeyFileUpgrade::drop_other_passphrases",
+            ),
+            Self::ForeignMount => f.write_str("a foreign file system is mounted on the task's directory"),
+            Self::ManagerNotLocked => f.write_str("the manager is not locked"),
+            Self::SameUnlockKey => f.write_str("the new unlock key is the same as the current one"),
+            Self::OnlyManager => f.write_str("this node is already the only manager"),
+            Self::RemovedManager => f.write_str("this node was removed from the cluster, and cannot begin a new one"),
+            Self::UnreachableAddress => f.write_str("other nodes cannot reach this address"),
             Self::Unfenced(names) => write!(
                 f,
                 "cannot mark a DEK as exposed while these stores are not open: {}; open them first, name \

@@ -176,7 +176,7 @@ impl Keyring {
         // Read the anchor first, so that it is never ahead.
         let (expected, found) = (held.call(|anchor| anchor.epoch())?, self.epoch());
         if found < expected {
-            return Err(Error::RolledBack { what: "key file", found, expected });
+            return Err(Error::older_key_file(found, expected));
         }
         Ok(expected)
     }

@@ -57,7 +57,7 @@ impl Opened {
             Self::Unlocked(keyring) => keyring.epoch(),
         };
         if found < anchor {
-            return Err(Error::RolledBack { what: "key file", found, expected: anchor });
+            return Err(Error::older_key_file(found, anchor));
         }
         Ok(self)
     }
@@ -312,7 +312,7 @@ impl LockedFile {
             let (found, expected) =
                 (self.file.header.epoch.saturating_sub(set.renewals), self.not_before);
             if found < expected {
-                return Err(Error::RolledBack { what: "key file", found, expected });
+                return Err(Error::older_key_file(found, expected));
             }
             // Only now: a file that does not unlock must not replace the spare.
             let copies = match &self.access {

@@ -122,7 +122,7 @@ impl Cells {
         let (state, epoch) = LogState::decode(plain.expose())?;
         let found = self.shared().epoch();
         if found < epoch && !older {
-            return Err(Error::RolledBack { what: "key file", found, expected: epoch });
+            return Err(Error::older_key_file(found, epoch));
         }
         Ok((state, epoch))
     }

@@ -9,7 +9,7 @@ use super::high_water::HighWater;
 use super::names;
 use super::options::{Options, VerifyProgress};
 use super::replay::{self, Corruption, Found, Reading};
-use crate::error::{Error, ErrorLocation, Result};
+use crate::error::{Error, ErrorCause, ErrorLocation, Result};
 use crate::fs::Fs;
 use crate::keyring::Keyspace;
 use crate::seal::{Cells, LogId, LogState, StreamId};
@@ -124,7 +124,7 @@ pub(super) fn look(
     let epoch = options.not_before.unwrap_or_default().epoch;
     let key_file = keyspace.shared().epoch();
     if key_file < epoch {
-        return Err(Error::RolledBack { what: "key file", found: key_file, expected: epoch });
+        return Err(Error::older_key_file(key_file, epoch));
     }
     if key_file < sealed_at {
         needed.add(Accept::OlderKeyFile);
@@ -154,7 +154,7 @@ pub(super) fn look(
     let covered = extra.snapshot_at.index;
     if state.snapshot.is_some() && covered < state.purged.index {
         let expected = state.purged.index;
-        return Err(Error::RolledBack { what: "snapshot", found: covered, expected });
+        return Err(Error::rolled_back("snapshot", covered, expected));
     }
     if state.committed.index > state.last.index {
         return Err(Error::corrupted("the log ends before its commit index").in_file(dir));
@@ -178,7 +178,7 @@ pub(super) const fn is_lost(error: &Error) -> bool {
 fn first(corruptions: &[Corruption]) -> Error {
     match corruptions.first() {
         Some(Corruption { what, location }) => {
-            Error::Corrupted { what, location: location.clone() }
+            Error::Corrupted { what, location: location.clone(), cause: None }
         }
         None => Error::corrupted("nothing"),
     }
@@ -190,7 +190,9 @@ impl Found {
     pub(super) fn state(&mut self, cells: &Cells, older: bool) -> Result<(LogState, Extra, u64)> {
         if self.state.is_empty() {
             return Err(match self.torn.take() {
-                Some(damage) => Error::Corrupted { what: damage.what, location: damage.location },
+                Some(damage) => {
+                    Error::Corrupted { what: damage.what, location: damage.location, cause: None }
+                }
                 None => Error::corrupted("a log without a state cell"),
             });
         }
@@ -210,8 +212,9 @@ impl Found {
         known: [(u64, Accept); 2],
         needed: &mut Accepted,
     ) -> Result<()> {
-        let rolled_back =
-            |expected| Err(Error::RolledBack { what: "log", found: state.sequence, expected });
+        let rolled_back = |expected| {
+            Err(Error::rolled_back("log", state.sequence, expected).because(ErrorCause::OlderLog))
+        };
         let anchored = options.not_before.unwrap_or_default().sequence;
         if state.sequence < anchored {
             return rolled_back(anchored);
@@ -222,7 +225,9 @@ impl Found {
             }
             if !options.accept.has(accept) {
                 return match self.torn.take() {
-                    Some(Corruption { what, location }) => Err(Error::Corrupted { what, location }),
+                    Some(Corruption { what, location }) => {
+                        Err(Error::Corrupted { what, location, cause: None })
+                    }
                     None => rolled_back(sequence),
                 };
             }
@@ -254,7 +259,7 @@ impl Found {
         let found = self.meta.as_ref().map_or(0, |(sequence, _)| *sequence);
         if found != extra.meta {
             if self.corruptions.is_empty() || !options.accept.has(Accept::Corruption) {
-                return Err(Error::RolledBack { what: "metadata", found, expected: extra.meta });
+                return Err(Error::rolled_back("metadata", found, extra.meta));
             }
             extra.meta = 0;
             let what = "the metadata is lost";

@@ -11,7 +11,7 @@ use super::high_water::{self, HighWater};
 use super::options::Options;
 use super::snapshot::{STREAM, is_marked, open_stream};
 use super::{Store, earlier, frames, names, table};
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorCause, Result};
 use crate::fs::{self, Fs};
 use crate::keyring::{Keyring, Keyspace, Location};
 use crate::seal::{Cells, Log, LogId, STREAM_HEADER_LEN, StreamId, Streams};
@@ -209,8 +209,10 @@ fn blame(files: &mut [FileReport], refusal: &Error) {
     let mut segments = files.iter().filter(|file| file.kind == StoreFileKind::Segment);
     let last = segments.next_back().map(|file| file.path.clone());
     let (path, what) = match refusal {
-        Error::Corrupted { what, location } => (location.file.clone().or(last), *what),
-        Error::RolledBack { what: "log", .. } => (last, "the log ends too early"),
+        Error::Corrupted { what, location, .. } => (location.file.clone().or(last), *what),
+        Error::RolledBack { cause: Some(ErrorCause::OlderLog), .. } => {
+            (last, "the log ends too early")
+        }
         Error::Exposed(path) => (Some(path.clone()), "it may be forged"),
         _ => return,
     };

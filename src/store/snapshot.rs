@@ -309,7 +309,7 @@ impl Inner {
         let found = reader.info();
         if found.id != id {
             let (found, expected) = (found.at.index, at.index);
-            return Err(Error::RolledBack { what: "snapshot", found, expected });
+            return Err(Error::rolled_back("snapshot", found, expected));
         }
         if found.at != at {
             // The state may be under a better DEK than the header.

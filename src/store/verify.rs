@@ -65,7 +65,7 @@ impl Inner {
                 return Err(error);
             }
             let (what, mut location) = match error {
-                Error::Corrupted { what, location } => (what, location),
+                Error::Corrupted { what, location, .. } => (what, location),
                 _ => ("an entry that does not open", ErrorLocation::default()),
             };
             location.index = Some(from);

@@ -145,12 +145,12 @@ pub(crate) fn issue(
     node: &str,
     now: Time,
 ) -> Result<(SecretBytes, Time)> {
-    let key = ca.key.as_ref().ok_or_else(|| Error::unsupported("the cluster's CA", "external"))?;
+    let key = ca.key.as_ref().ok_or_else(|| Error::unsupported("CA", "external"))?;
     let root =
         Block::parse(root).map_err(|_| Error::corrupted("the CA's certificate is damaged"))?;
     let root = root.body.expose();
     if !ec_key::point(key.expose()).is_some_and(|point| contains(root, point)) {
-        return Err(Error::unsupported("the CA's key", "not that of swarm-root-ca.crt"));
+        return Err(Error::unsupported("key of the CA", "not that of swarm-root-ca.crt"));
     }
     if is_corrupted_key(tls_key) {
         return Err(Error::corrupted(CORRUPTED_KEY));

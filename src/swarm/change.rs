@@ -192,7 +192,7 @@ impl Manager {
     ///
     /// - [`Error::Corrupted`] if data in the log or snapshots would be lost, or the node has no certificate. Nothing is
     ///   changed in that case.
-    /// - [`Misuse::State`](crate::Misuse::State) if the change does not fit the state, such as locking a locked
+    /// - [`Error::Misuse`] if the change does not fit the state, such as locking a locked
     ///   manager, or if one of several managers cannot make it alone.
     /// - [`Error::Io`] if an I/O operation fails.
     pub(crate) fn apply(

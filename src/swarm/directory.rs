@@ -223,7 +223,7 @@ impl Directory {
     /// - [`Error::KeyRequired`] or [`Error::WrongKey`] if the unlock key is missing or wrong.
     /// - [`Error::Missing`] if there is no key file or no log.
     /// - [`Error::Corrupted`] if data in the log or snapshots would be lost, or the node has no certificate.
-    /// - [`Misuse::State`](crate::Misuse::State) if the change does not fit the state, such as locking a locked
+    /// - [`Error::Misuse`] if the change does not fit the state, such as locking a locked
     ///   manager, or if one of several managers cannot make it alone.
     /// - [`Error::Io`] if an I/O operation fails.
     pub fn change<'a>(&self, change: ManagerChange<'a>) -> Result<Plan<'a, ChangeReport>> {

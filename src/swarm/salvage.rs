@@ -12,7 +12,7 @@ use merge::read_merged;
 use read::{Opening, Taken, read_best};
 
 use crate::crypto::random;
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorCause, Result};
 use crate::fs::{Fs, Lenient, Lock};
 use crate::key::UnlockKey;
 use crate::secret::SecretKey;
@@ -166,6 +166,7 @@ impl Salvage {
             return Err(Error::corrupted(
                 "nothing can be salvaged: the log is empty, or the key file does not belong to it",
             )
+            .because(ErrorCause::NothingToSalvage)
             .in_file(dir));
         }
         let kek = key.filter(|_| locked);

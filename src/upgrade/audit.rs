@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 use crate::audit::{Action, Event};
 use crate::audit_file::{AuditAnchor, AuditKey, FileSink};
 use crate::crypto::{hkdf, hmac};
-use crate::error::{Error, ErrorLocation, Result};
+use crate::error::{Error, ErrorCause, ErrorLocation, Result};
 use crate::fs::{self, Fs, Positioned, RealFs, with_suffix};
 use crate::length::wide;
 use crate::secret::SecretKey;
@@ -111,9 +111,8 @@ impl OldAudit {
             return Err(found.damaged("an audit line was altered or is missing", 1));
         }
         match anchor.as_ref().map(lines).filter(|expected| *expected > found.lines) {
-            Some(expected) => {
-                Err(Error::RolledBack { what: "audit file", found: found.lines, expected })
-            }
+            Some(expected) => Err(Error::rolled_back("audit file", found.lines, expected)
+                .because(ErrorCause::OlderAuditFile)),
             None => Ok(found),
         }
     }
@@ -161,7 +160,11 @@ impl OldAudit {
     /// Returns the error for the line that is `ahead` of the last one.
     fn damaged(&self, what: &'static str, ahead: u64) -> Error {
         let (file, index) = (Some(self.path.clone()), Some(self.lines + ahead));
-        Error::Corrupted { what, location: ErrorLocation { file, offset: None, index } }
+        Error::Corrupted {
+            what,
+            location: ErrorLocation { file, offset: None, index },
+            cause: None,
+        }
     }
 }
 

@@ -7,11 +7,6 @@ use crate::key::{Costs, EarlierDeks, Identity, Mode, Passphrase, UnlockKey};
 use crate::keyring::{Heir, Inheritance, Keyring, Location, LockPolicy, Opened};
 use crate::secret::{SecretBytes, SecretKey};
 
-const PASSPHRASE_LEFT: Misuse = Misuse::State(
-    "the key file has a passphrase that was not given: pass it to KeyFileUpgrade::passphrase, or \
-     give it up with KeyFileUpgrade::drop_other_passphrases",
-);
-
 /// The conversion of a key file that the first release wrote. Leave a data directory's to `DataDirUpgrade`.
 ///
 /// The new file has the same unlock key, passphrases, lock record version and attachments, and a new DEK. A slot can be
@@ -119,7 +114,7 @@ impl<'a> KeyFileUpgrade<'a> {
     ///
     /// - Any error of [`KeyFileUpgrade::read`].
     /// - [`Error::KeyRequired`] without the unlock key or a [replacement](KeyFileUpgrade::replace_unlock_key).
-    /// - [`Misuse::State`] if a passphrase is missing and was not [given up](KeyFileUpgrade::drop_other_passphrases).
+    /// - [`Misuse::PassphraseLeft`] if a passphrase is missing and was not [given up](KeyFileUpgrade::drop_other_passphrases).
     /// - [`Misuse::Name`] or [`Misuse::State`] if an attachment must be [renamed](KeyFileUpgrade::rename_attachment).
     /// - [`Misuse::TooLarge`] if the attachments leave no room for the old DEKs, which take up to 2,187 bytes.
     /// - [`Error::Busy`] if another process has the file open.
@@ -272,7 +267,7 @@ impl OldKeyring<'_> {
             Mode::Locked => (self.kek_version, None, Some(key.ok_or(Error::KeyRequired)?)),
         };
         if unlock_key.is_some() && self.lacks_passphrase && !upgrade.drops_passphrases {
-            return Err(PASSPHRASE_LEFT.into());
+            return Err(Misuse::PassphraseLeft.into());
         }
         let attachments = self.attachments.iter().map(|(name, bytes, exposed)| {
             let renamed = upgrade.renames.iter().find(|(from, _)| from == name);

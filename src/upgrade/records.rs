@@ -129,7 +129,7 @@ impl EarlierKeys {
         let plain = self.open_cell("nodeseal/state", log.as_bytes(), sealed)?;
         let (state, expected) = LogState::decode(plain.expose())?;
         if self.0.epoch < expected {
-            return Err(Error::RolledBack { what: "old key file", found: self.0.epoch, expected });
+            return Err(Error::rolled_back("old key file", self.0.epoch, expected));
         }
         Ok(state)
     }

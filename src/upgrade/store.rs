@@ -20,7 +20,7 @@ pub use new_store::NewStore;
 
 use super::records::EarlierKeys;
 use super::segment::{self, Run};
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorCause, Result};
 use crate::fs::{self, Fs, Positioned};
 use crate::keyring::Location;
 use crate::seal::{LogId, LogState, StreamReader};
@@ -94,7 +94,7 @@ impl<'a> OldStore<'a> {
             return Err(corrupted("the state cell has the wrong sequence number"));
         }
         if sequence < witness {
-            return Err(Error::RolledBack { what: "log", found: sequence, expected: witness });
+            return Err(Error::rolled_back("log", sequence, witness).because(ErrorCause::OlderLog));
         }
         let meta = match found.meta.take() {
             None if meta_at == 0 => Meta::new(),
@@ -104,7 +104,7 @@ impl<'a> OldStore<'a> {
             }
             other => {
                 let found = other.map_or(0, |(at, _)| at);
-                return Err(Error::RolledBack { what: "metadata", found, expected: meta_at });
+                return Err(Error::rolled_back("metadata", found, meta_at));
             }
         };
         let start = found.trim_to(&state).map_err(|error| error.in_file(&dir))?;
@@ -198,7 +198,7 @@ impl<'a> OldStore<'a> {
         let reader = reader.map_err(|error| error.in_file(&path))?;
         if reader.info().id != id {
             let (found, expected) = (reader.info().at.index, self.state.purged.index);
-            return Err(Error::RolledBack { what: "snapshot", found, expected });
+            return Err(Error::rolled_back("snapshot", found, expected));
         }
         Ok(Some(reader))
     }

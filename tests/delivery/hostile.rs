@@ -71,8 +71,7 @@ fn a_process_that_may_not_mount_is_told_so() {
         let deliveries =
             Deliveries::open(dir.join("mounted"), &me(), DeliveryOptions::new()).unwrap();
         let refused = deliveries.deliver(&secrets).unwrap_err();
-        let DeliveryError::Other(Error::Io { op: "mount a tmpfs for", source, .. }) = refused
-        else {
+        let DeliveryError::Other(Error::Io { op: "mount", source, .. }) = refused else {
             panic!("{refused}")
         };
         assert_eq!(source.kind(), ErrorKind::PermissionDenied);

@@ -49,7 +49,7 @@ fn the_error_tells_missing_repeated_and_altered_lines_apart() {
         ("no line\n", "an audit line was altered"),
     ] {
         disk.write_file(&log(), [lines[0], lines[1], third].concat().as_bytes()).unwrap();
-        let Err(Error::Corrupted { what, location }) = check(&disk, None) else {
+        let Err(Error::Corrupted { what, location, .. }) = check(&disk, None) else {
             panic!("{third}")
         };
         assert_eq!((what, location.index), (expected, Some(3)), "{third}");

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::audit::{Action, Event};
 use crate::audit_file::{AuditAnchor, AuditKey, FileSink};
-use crate::error::{Error, Misuse, Result};
+use crate::error::{Error, ErrorCause, Misuse, Result};
 use crate::fs::{self, Fs};
 use crate::key::Protection;
 use crate::keyring::Keyring;
@@ -106,7 +106,9 @@ pub(super) fn event(keyring: &Keyring, action: Action) -> Event {
 /// durable, so a crash cannot cause that, unless an engine truncates entries whose commit a power cut had lost.
 pub(super) fn check_log(recorded: Option<u64>, found: u64) -> Result<()> {
     match recorded.filter(|index| *index > found) {
-        Some(expected) => Err(Error::RolledBack { what: "log", found, expected }),
+        Some(expected) => {
+            Err(Error::rolled_back("log", found, expected).because(ErrorCause::LogBehindAudit))
+        }
         None => Ok(()),
     }
 }

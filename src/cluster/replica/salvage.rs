@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::log::snapshot;
 use super::untrusted::{Trail, Untrusted};
 use super::{Cluster, Command, Replica};
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{Error, ErrorCause, ErrorKind, Result};
 use crate::fs;
 use crate::id::{SecretId, ServiceId, TaskId};
 use crate::store::{Accept, Store};
@@ -135,7 +135,7 @@ impl Replica {
             (last + 1..=end).for_each(|index| mend.lose(index));
             lost.push((
                 last + 1..=end,
-                Error::RolledBack { what: "log", found: last, expected: end },
+                Error::rolled_back("log", last, end).because(ErrorCause::OlderLog),
             ));
         }
         mend.finish();

@@ -125,7 +125,7 @@ fn an_older_state_opens_and_an_older_key_file_does_not() {
     let keyring = open();
     let epoch = keyring.status().epoch;
     match raft(&keyring).cells().open_state(&newer) {
-        Err(Error::RolledBack { what: "key file", found, expected }) => {
+        Err(Error::RolledBack { what: "key file", found, expected, .. }) => {
             assert_eq!((found, expected), (epoch, epoch + 1));
         }
         other => panic!("{other:?}"),

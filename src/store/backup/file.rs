@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use super::previous::{self, Previous, Turn};
 use crate::crypto::sha256;
-use crate::error::{Error, NO_BACKUP, NO_DATA, Result};
+use crate::error::{Error, ErrorCause, Result};
 use crate::fs::{self, File, Fs, Positioned};
 use crate::keyring::{KeyFileInspection, Keyring, KeyspaceId, LockedKeyring, MAX_FILE, Opened};
 use crate::seal::{LogId, StreamReader, StreamWriter};
@@ -86,11 +86,21 @@ impl Facts {
     pub(crate) fn next<T: FromStr>(&mut self, name: &str) -> Result<T> {
         let start = self.read.len();
         // Nothing shows yet that the file is a backup at all.
-        let wrong = || if start == 0 { Error::corrupted(NO_BACKUP) } else { malformed() };
+        let wrong = || {
+            if start == 0 {
+                Error::corrupted("there is nothing that begins like a backup")
+                    .because(ErrorCause::OtherFormat)
+            } else {
+                malformed()
+            }
+        };
         let mut byte = [0];
         while byte != *b"\n" {
             self.file.read_exact(&mut byte).map_err(|error| match error.kind() {
-                ErrorKind::UnexpectedEof if self.read.is_empty() => Error::corrupted(NO_DATA),
+                ErrorKind::UnexpectedEof if self.read.is_empty() => {
+                    Error::corrupted("there is no data, only an empty file,")
+                        .because(ErrorCause::EmptyFile)
+                }
                 ErrorKind::UnexpectedEof if start == 0 => wrong(),
                 _ => cut_short(error),
             })?;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::{Corruption, LEAST, Reading};
-use crate::error::{Error, ErrorLocation, Result};
+use crate::error::{Error, ErrorCause, ErrorLocation, Result};
 use crate::fs::File;
 use crate::key::DekId;
 use crate::keyring::KeyspaceId;
@@ -198,7 +198,9 @@ fn hold(record: Record, reader: &SegmentReader<'_>, keyspace: KeyspaceId) -> Res
         && record.check == Check::Good
         && format::parse_owner(reader.data()).is_ok_and(|owner| owner != keyspace)
     {
-        return Err(Error::corrupted("a segment of another keyspace").at_offset(record.offset));
+        return Err(Error::corrupted("a segment of another keyspace")
+            .because(ErrorCause::OtherKeyspace)
+            .at_offset(record.offset));
     }
     Ok(())
 }

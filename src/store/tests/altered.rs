@@ -34,7 +34,7 @@ fn a_frame_of_another_kind_or_index_is_reported_with_its_location() {
         let (disk, _keyring, store) = fresh();
         store.apply(entries(1..=3, 1)).unwrap();
         let (offset, _) = flip(&disk, &store, at);
-        let Err(Error::Corrupted { what, location }) = all(&store) else { panic!("{at}") };
+        let Err(Error::Corrupted { what, location, .. }) = all(&store) else { panic!("{at}") };
         assert_eq!(what, "the entry is not the one that was written");
         assert_eq!((location.offset, location.index), (Some(offset), Some(2)));
     }

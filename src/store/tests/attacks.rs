@@ -294,7 +294,7 @@ fn an_older_snapshot_with_its_own_header_is_known_to_be_older() {
     let keyring = open_keyring(&disk).unwrap();
     let error =
         Store::open(place(&disk), &keyring, options().accept(Accept::Corruption)).unwrap_err();
-    let older = Error::RolledBack { what: "snapshot", found: 3, expected: 5 };
+    let older = Error::rolled_back("snapshot", 3, 5);
     assert_eq!(error.to_string(), older.to_string());
 }
 

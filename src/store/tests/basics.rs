@@ -225,7 +225,7 @@ fn keys_without_a_log_and_a_log_without_keys_are_refused() {
     assert!(matches!(opened, Err(Error::UnknownKeyspace(_))));
     drop(other.keyspace(NAME).unwrap());
     match Store::open(place(&disk), &other, options()) {
-        Err(Error::Corrupted { what: "a segment of another keyspace", location }) => {
+        Err(Error::Corrupted { what: "a segment of another keyspace", location, .. }) => {
             assert!(location.file.is_some() && location.offset.is_some());
         }
         other => panic!("{other:?}"),

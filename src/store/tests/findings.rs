@@ -29,7 +29,7 @@ fn edit_bytes(disk: &SimFs, path: &Path, edit: impl FnOnce(&mut Vec<u8>)) {
 
 fn refusal(disk: &SimFs) -> (&'static str, PathBuf) {
     match reopen(disk).map(drop) {
-        Err(Error::Corrupted { what, location }) => (what, location.file.unwrap()),
+        Err(Error::Corrupted { what, location, .. }) => (what, location.file.unwrap()),
         other => panic!("{other:?}"),
     }
 }

@@ -76,7 +76,7 @@ fn a_log_that_was_purged_beyond_its_snapshot_is_refused() {
     drop((store, keyring));
     let error = reopen(&disk).map(drop).unwrap_err();
     assert!(
-        matches!(error, Error::RolledBack { what: "snapshot", found: 10, expected: 20 }),
+        matches!(error, Error::RolledBack { what: "snapshot", found: 10, expected: 20, .. }),
         "{error}"
     );
 }

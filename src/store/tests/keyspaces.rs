@@ -77,7 +77,7 @@ fn nothing_of_an_earlier_life_opens_in_the_next() {
         put(&disk, taken);
         let before = files(&disk, "/raft");
         match opened(&disk, &keyring) {
-            Err(Error::Corrupted { what: OTHER, location }) => {
+            Err(Error::Corrupted { what: OTHER, location, .. }) => {
                 assert!(location.file.is_some_and(|path| is_segment(&path)), "{what}");
                 assert!(files(&disk, "/raft") == before, "changed: {what}");
             }
@@ -185,7 +185,9 @@ fn two_stores_whose_directories_were_exchanged_say_so() {
     }
     for name in names {
         let before = files(&disk, &format!("/{name}"));
-        let Err(Error::Corrupted { what: OTHER, location }) = open(name) else { panic!("{name}") };
+        let Err(Error::Corrupted { what: OTHER, location, .. }) = open(name) else {
+            panic!("{name}")
+        };
         assert!(location.file.is_some_and(|path| path.starts_with(format!("/{name}"))));
         assert!(files(&disk, &format!("/{name}")) == before, "changed by an opening that failed");
         let mut conditions = Vec::new();

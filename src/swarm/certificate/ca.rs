@@ -58,7 +58,7 @@ impl Ca {
         let key = match last_bytes(root, 1)? {
             [] => None,
             text => {
-                let other = |_| Error::unsupported("the CA's key", "not an EC key");
+                let other = |_| Error::unsupported("key of the CA", "not an EC key");
                 Some(ec_key::to_pkcs8(&Block::parse(text)?.body).map_err(other)?)
             }
         };

@@ -142,7 +142,7 @@ impl<'a> Certificate<'a> {
         from: Duration,
         long: Duration,
     ) -> Result<Vec<u8>> {
-        let unsupported = || Error::unsupported("a certificate's key", "not ECDSA on P-256");
+        let unsupported = || Error::unsupported("key of a certificate", "not ECDSA on P-256");
         if manager.point.len() != POINT_LEN {
             return Err(unsupported());
         }

@@ -153,7 +153,7 @@ impl KeyState {
     /// Refuses the key that the file is locked with.
     pub(super) fn accepts(&self, new: &UnlockKey) -> Result<()> {
         if self.kek.as_ref().is_some_and(|kek| kek.ct_eq(new)) {
-            return Err(Misuse::State("the new unlock key is the same as the current one").into());
+            return Err(Misuse::SameUnlockKey.into());
         }
         Ok(())
     }

@@ -145,7 +145,7 @@ impl<'a> ResolvedChange<'a> {
             ManagerChange::AutolockOff => {
                 alone()?;
                 if !locked {
-                    return Err(Misuse::State("the manager is not locked").into());
+                    return Err(Misuse::ManagerNotLocked.into());
                 }
                 turn(Some(event(Wanted::Off, Rekey::NewDek)), None, Edit::UnlockKey(None))
             }
@@ -155,16 +155,15 @@ impl<'a> ResolvedChange<'a> {
                     if reading.is_alone() { owed(reading, state) } else { newer(reading, state) };
                 let unfinished = kek.is_some() || reading.lacks_snapshot();
                 if reading.is_alone() && address.is_none() && !unfinished {
-                    return Err(Misuse::State("this node is already the only manager").into());
+                    return Err(Misuse::OnlyManager.into());
                 }
                 if address.is_some_and(|at| {
                     at.port() == 0 || at.ip().is_unspecified() || at.ip().is_multicast()
                 }) {
-                    return Err(Misuse::State("other nodes cannot reach this address").into());
+                    return Err(Misuse::UnreachableAddress.into());
                 }
                 if reading.image.removed.contains(&reading.member.raft_id) {
-                    let what = "this node was removed from the cluster, and cannot begin a new one";
-                    return Err(Misuse::State(what).into());
+                    return Err(Misuse::RemovedManager.into());
                 }
                 let version = mended(reading, state);
                 let event = kek.map(|_| event(Wanted::SameKey, Rekey::KeepDek));

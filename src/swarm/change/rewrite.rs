@@ -91,7 +91,7 @@ impl Reading {
             } else {
                 "part of the log or snapshots cannot be read and would be lost (`salvage` saves the rest)"
             };
-            return Err(Error::Corrupted { what, location: finding.location.clone() });
+            return Err(Error::Corrupted { what, location: finding.location.clone(), cause: None });
         }
         let damaged = |what| Error::corrupted(what).in_file(&layout.log());
         let member = gathered
@@ -139,7 +139,7 @@ impl Reading {
             if entry.kind != EntryKind::Normal || findings.iter().any(prevents) {
                 let what =
                     "an entry that may have been acknowledged cannot be read and would be lost";
-                return Err(Error::Corrupted { what, location });
+                return Err(Error::Corrupted { what, location, cause: None });
             }
             self.findings.extend(findings);
             self.committed.1.extend(table::changes(content.expose()).unwrap_or_default());

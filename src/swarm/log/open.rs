@@ -235,7 +235,11 @@ fn copied(
 }
 
 fn changed(location: &ErrorLocation) -> Error {
-    Error::Corrupted { what: "the log was changed while it was read", location: location.clone() }
+    Error::Corrupted {
+        what: "the log was changed while it was read",
+        location: location.clone(),
+        cause: None,
+    }
 }
 
 fn report(

@@ -80,7 +80,7 @@ impl Source {
         let state = ManagerState::load(fs, dir, key)?;
         if let Some(finding) = state.losses().next() {
             let what = "some of the state is lost; salvage what is left first";
-            return Err(Error::Corrupted { what, location: finding.location.clone() });
+            return Err(Error::Corrupted { what, location: finding.location.clone(), cause: None });
         }
         let file = read_key_file(fs, &layout.key_file())?;
         let keys = file.unlock(key).map_err(|error| error.in_file(&layout.key_file()))?;

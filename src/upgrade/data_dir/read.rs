@@ -5,7 +5,7 @@ use core::num::NonZeroUsize;
 use super::{AUDIT, AUDIT_KEY, DataDirUpgrade, LOG, NAME, UpgradeNote};
 use crate::audit::Event;
 use crate::audit_file::AuditKey;
-use crate::error::{Error, ErrorKind, Misuse, Result};
+use crate::error::{Error, ErrorCause, ErrorKind, Misuse, Result};
 use crate::secret::SecretBytes;
 use crate::upgrade::audit::OldAudit;
 use crate::upgrade::cluster::OldCluster;
@@ -93,7 +93,10 @@ fn read_audit(of: &DataDirUpgrade<'_>, store: &OldStore) -> Result<OldAudit> {
     let audit = OldAudit::read(&*of.fs, &of.dir.join(AUDIT), &AuditKey::from_bytes(key)?, anchor)?;
     let found = store.state().last.index;
     match audit.last_index.filter(|expected| *expected > found) {
-        Some(expected) => Err(Error::RolledBack { what: "audited log", found, expected }),
+        Some(expected) => {
+            Err(Error::rolled_back("audited log", found, expected)
+                .because(ErrorCause::LogBehindAudit))
+        }
         None => Ok(audit),
     }
 }

@@ -174,7 +174,7 @@ impl<'a> StoreUpgrade<'a> {
             [("log", sequence, anchor.sequence), ("old key file", keys.0.epoch, anchor.epoch)]
         {
             if found < expected {
-                return Err(Error::RolledBack { what, found, expected });
+                return Err(Error::rolled_back(what, found, expected));
             }
         }
         let write = |store, progress: &mut dyn FnMut(UpgradeProgress)| {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use nodeseal::store::Options;
-use nodeseal::{Error, ErrorKind, ErrorLocation, Keyring, Store};
+use nodeseal::{Error, ErrorCause, ErrorKind, ErrorLocation, Keyring, Store};
 
 use super::attempts::Attempts;
 use crate::fail::{Failure, Result};
@@ -56,10 +56,15 @@ impl Files {
             name(path).zip(name(&self.audit)).is_some_and(|(path, audit)| path.starts_with(&audit))
         };
         match &error {
-            Error::RolledBack { what: "log", found: log, expected: audit } => {
-                Failure::OlderLog { log: *log, audit: *audit }
+            Error::RolledBack {
+                cause: Some(ErrorCause::LogBehindAudit),
+                found: log,
+                expected: audit,
+                ..
+            } => Failure::OlderLog { log: *log, audit: *audit },
+            Error::RolledBack { cause: Some(ErrorCause::OlderAuditFile), .. } => {
+                Failure::Audit(error)
             }
-            Error::RolledBack { what: "audit file", .. } => Failure::Audit(error),
             Error::Missing(path)
             | Error::Corrupted { location: ErrorLocation { file: Some(path), .. }, .. }
                 if is_audit(path) =>
@@ -135,8 +140,8 @@ impl Files {
     pub(super) fn lost(&self, error: Error) -> Failure {
         match error {
             // The log is not at fault.
-            Error::RolledBack { what: "key file", .. }
-            | Error::Corrupted { what: "a segment of another keyspace", .. } => error.into(),
+            Error::RolledBack { cause: Some(ErrorCause::OlderKeyFile), .. }
+            | Error::Corrupted { cause: Some(ErrorCause::OtherKeyspace), .. } => error.into(),
             _ => lost(error, |error| Failure::Log(error, self.dir.clone())),
         }
     }

@@ -12,7 +12,7 @@ use super::output::{inspected, print_line};
 use super::session::Session;
 use super::words::{self, Filters};
 use super::{lookup, selector, table, task, version};
-use crate::fail::Result;
+use crate::fail::{Failure, Result};
 
 pub(super) fn create(
     session: &mut Session,
@@ -84,7 +84,12 @@ fn referenced<'a>(cluster: &Cluster, service: &'a ServiceInfo, word: &str) -> Re
 pub(super) fn roll_back(session: &mut Session, word: &str, refresh: bool) -> Result<ExitCode> {
     let service = lookup::service(&session.cluster, word)?;
     let (id, version) = (service.id.clone(), service.index);
-    session.propose(Request::rollback_service(id, version))?;
+    session.propose(Request::rollback_service(id, version)).map_err(|failure| match failure {
+        Failure::Refused(why) if service.previous.is_none() => {
+            Failure::Refused(format!("{why}; use --secret-add or --secret-rm instead"))
+        }
+        other => other,
+    })?;
     if service.previous.as_ref() == Some(&service.references) {
         tell!("the previous specification has the same secrets, so the rollback changes none");
     }

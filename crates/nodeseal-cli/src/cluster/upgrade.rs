@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use nodeseal::audit::{Action, Event, Sink};
 use nodeseal::time::Time;
 use nodeseal::upgrade::{DataDirUpgrade, DataDirUpgraded, UpgradeProgress, UpgradeStep};
-use nodeseal::{Error, Misuse, Passphrase, UnlockKey};
+use nodeseal::{Error, ErrorCause, Misuse, Passphrase, UnlockKey};
 use serde::Serialize;
 
 use super::files::Files;
@@ -150,7 +150,9 @@ impl Upgrade {
         let is_audit =
             |path: &Path| ["audit.log", "audit.log.end"].iter().any(|name| path.ends_with(name));
         let is_audit = match &error {
-            Error::RolledBack { what, .. } => matches!(*what, "audited log" | "audit file"),
+            Error::RolledBack { cause, .. } => {
+                matches!(cause, Some(ErrorCause::LogBehindAudit | ErrorCause::OlderAuditFile))
+            }
             Error::Missing(path) => is_audit(path),
             Error::Corrupted { location, .. } => location.file.as_deref().is_some_and(is_audit),
             _ => false,
@@ -160,8 +162,7 @@ impl Upgrade {
             Failure::NotUpgraded(error, advice)
         } else if error.kind() == nodeseal::ErrorKind::Corrupted {
             Failure::NotUpgraded(error, "upgrade an intact copy of the directory")
-        } else if matches!(error, Error::Misuse(Misuse::State(why)) if why.contains("drop_other_passphrases"))
-        {
+        } else if matches!(error, Error::Misuse(Misuse::PassphraseLeft)) {
             let why = "the key file has a passphrase that was not given: pass --passphrase-file or --drop-passphrases";
             Failure::Refused(why.to_owned())
         } else {

@@ -7,27 +7,8 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use nodeseal::cluster::{ObjectKind, Refusal};
-use nodeseal::{Error, Misuse};
+use nodeseal::{Error, ErrorCause, Misuse};
 use rustix::io::Errno;
-
-const UNMOUNT: &str = "; unmount it, then try again";
-const OTHER_KEY: &str = "; use a different key";
-
-/// The next steps for states that the library reports only as text, by the end of that text.
-const STATES: [(&str, &str); 12] = [
-    ("no unlock key is pending", "; run `unlock-key rotate --to FILE` to start a change"),
-    ("the cluster is not locked", "; run `lock --to FILE` first"),
-    ("the recovery key would be exposed, too", "; run `status` to see what ends the exposure"),
-    ("does not have a previous specification", "; use --secret-add or --secret-rm instead"),
-    ("is mounted on the task's directory", UNMOUNT),
-    ("is mounted over the tmpfs", UNMOUNT),
-    ("the new unlock key is the current one", OTHER_KEY),
-    ("the new unlock key is the same as the current one", OTHER_KEY),
-    ("the manager is not locked", "; check --state-dir if you expected a locked one"),
-    ("is already the only manager", "; check --state-dir if you expected several"),
-    ("cannot reach this address", "; pass this node's own IP address and a port other than 0"),
-    ("and cannot begin a new one", "; use the directory of a manager that is still a member"),
-];
 
 /// Returns the next step after a library error.
 pub(super) fn after_error(error: &Error) -> String {
@@ -36,23 +17,23 @@ pub(super) fn after_error(error: &Error) -> String {
             "; restore a backup or, if nobody else could write to the disk, see the options with \
              `store repair --dry-run`"
         }
-        Error::Unsupported { what: "tmpfs", .. } => {
+        Error::Unsupported { cause: Some(ErrorCause::Swap), .. } => {
             "; omit --require-no-swap if the secrets may be swapped"
         }
-        Error::Unsupported { what: "mount propagation", .. } => {
+        Error::Unsupported { cause: Some(ErrorCause::Propagation), .. } => {
             "; run `deliver` outside the sandbox, or use --in-place"
         }
-        Error::Unsupported { what: "owner with this offset", .. } => {
+        Error::Unsupported { cause: Some(ErrorCause::OwnerOffset), .. } => {
             "; check --uid-offset and --gid-offset"
         }
-        Error::Unsupported { what: "SELinux context", .. } => {
+        Error::Unsupported { cause: Some(ErrorCause::SelinuxContext), .. } => {
             "; check --selinux-context, or omit it if SELinux is off"
         }
-        Error::RolledBack { what: "key file", .. } => {
+        Error::RolledBack { cause: Some(ErrorCause::OlderKeyFile), .. } => {
             "; if it is, move node.keys away and run `keys restore`; otherwise keep node.keys, run \
              `backup FILE --salvage --accept-older-key-file`, and `restore` that new backup"
         }
-        Error::Corrupted { what: "a segment of another keyspace", .. } => {
+        Error::Corrupted { cause: Some(ErrorCause::OtherKeyspace), .. } => {
             "; the log or the key file is another store's: if it is the key file, move it away and \
              run `keys restore`"
         }
@@ -63,10 +44,10 @@ pub(super) fn after_error(error: &Error) -> String {
         Error::Missing(path) if path.parent().is_some_and(lacks_directory) => {
             "; its directory does not exist: check the path, and that its volume is mounted"
         }
-        Error::Corrupted { what: "a stream is too short for its header", .. } => {
+        Error::Corrupted { cause: Some(ErrorCause::ShortStream), .. } => {
             "; the file is truncated: keep it, and use an intact copy or backup"
         }
-        Error::Corrupted { what, .. } if what.starts_with("nothing can be salvaged") => {
+        Error::Corrupted { cause: Some(ErrorCause::NothingToSalvage), .. } => {
             "; if it has another manager's files, pass that manager's directory with --with, and \
              its key with --with-unlock-key-file if that differs"
         }
@@ -74,7 +55,7 @@ pub(super) fn after_error(error: &Error) -> String {
             "; it may be the last copy of a store's keys: run `keys restore`"
         }
         Error::Compacted { .. } => "; if another process was writing, try again",
-        Error::Io { op: "mount a tmpfs for", .. } => {
+        Error::Io { op: "mount", .. } => {
             "; run the command as root, which names the way for another user's store, or use \
              --in-place with a directory on a tmpfs"
         }
@@ -87,7 +68,18 @@ pub(super) fn after_error(error: &Error) -> String {
             "; check the disk, and save what is intact with `backup --salvage FILE`, or for a \
              manager with `swarm salvage`"
         }
-        Error::Misuse(Misuse::State(text)) => in_state(text),
+        Error::Misuse(Misuse::ForeignMount) => "; unmount it, then try again",
+        Error::Misuse(Misuse::SameUnlockKey) => "; use a different key",
+        Error::Misuse(Misuse::ManagerNotLocked) => {
+            "; check --state-dir if you expected a locked one"
+        }
+        Error::Misuse(Misuse::OnlyManager) => "; check --state-dir if you expected several",
+        Error::Misuse(Misuse::UnreachableAddress) => {
+            "; pass this node's own IP address and a port other than 0"
+        }
+        Error::Misuse(Misuse::RemovedManager) => {
+            "; use the directory of a manager that is still a member"
+        }
         _ => return error.advice().map(|advice| format!("; {advice}")).unwrap_or_default(),
     };
     own.to_owned()
@@ -129,7 +121,6 @@ pub(super) fn after_refusal(refusal: &Refusal) -> &'static str {
         }
         Refusal::Denied { .. } => "; compare its labels with the policy in `secret inspect`",
         Refusal::OutOfSequence { .. } | Refusal::PayloadKey { .. } => "; run the command again",
-        Refusal::State(text) => in_state(text),
         _ => "",
     }
 }
@@ -144,10 +135,6 @@ const fn after_not_found(kind: ObjectKind) -> &'static str {
         ObjectKind::Node => "; run `node ls` to list the nodes",
         _ => "",
     }
-}
-
-fn in_state(text: &str) -> &'static str {
-    STATES.iter().find(|(end, _)| text.ends_with(end)).map_or("", |(_, advice)| advice)
 }
 
 #[cfg(test)]
@@ -198,14 +185,21 @@ mod tests {
             Error::OutOfMemory,
             Error::Misuse(Misuse::ReadOnly),
         ];
-        let states = STATES.map(|(text, _)| Error::Misuse(Misuse::State(text)));
+        let states = [
+            Misuse::ForeignMount,
+            Misuse::SameUnlockKey,
+            Misuse::ManagerNotLocked,
+            Misuse::OnlyManager,
+            Misuse::UnreachableAddress,
+            Misuse::RemovedManager,
+        ]
+        .map(Error::Misuse);
         for error in errors.into_iter().chain(states) {
             let start = error.to_string();
             check(&Failure::from(error).to_string(), &start);
         }
     }
 
-    /// The advice depends on the library's text.
     #[test]
     fn a_truncated_stream_has_advice_of_its_own() {
         let (dir, me) = (tempfile::tempdir().unwrap(), nodeseal::Identity::new("c", "n").unwrap());
@@ -234,7 +228,6 @@ mod tests {
             Refusal::Exists { kind: Secret, name: name() },
             Refusal::InUse { kind: Node, name: name(), by: Vec::new(), more: 0 },
             Refusal::Denied { secret: name(), kind: Service, name: name() },
-            Refusal::State("no unlock key is pending".to_owned()),
         ];
         let kinds = [Secret, Version, Service, Task, Node];
         let not_found = kinds.map(|kind| Refusal::NotFound { kind, id: name() });

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use nodeseal::store::{Accept, Corruption, Options};
-use nodeseal::{Error, ErrorKind, Keyring, Store};
+use nodeseal::{Error, ErrorCause, ErrorKind, Keyring, Store};
 
 use super::{StoreArgs, UNSUPPORTED, is_damage};
 use crate::fail::{CORRUPTED, Failure, Result, cause};
@@ -27,7 +27,7 @@ pub(super) fn run(args: &StoreArgs, accept: bool) -> Result<ExitCode> {
     };
     // If a newer version wrote it, the log must stay as it is.
     let is_unsupported = error.kind() == ErrorKind::Unsupported;
-    let is_older = matches!(error, Error::RolledBack { what: "key file", .. });
+    let is_older = error.exact_cause() == Some(ErrorCause::OlderKeyFile);
     let is_earlier = matches!(error, Error::EarlierRelease { .. });
     if is_older || is_earlier || !is_unsupported && !is_damage(&error, &args.dir) {
         return Err(error.into());

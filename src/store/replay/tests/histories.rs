@@ -94,7 +94,7 @@ fn trimmed(history: &str, state: &str, accept: bool) -> Result<Found, Finding> {
     let [purged, last] = [purged, last].map(|word| entry(word, 0).0);
     match found.trim_to(&LogState { last, purged, ..LogState::default() }, &reading) {
         Ok(()) => Ok(found),
-        Err(Error::Corrupted { what, location }) => Err((what, location.index.unwrap())),
+        Err(Error::Corrupted { what, location, .. }) => Err((what, location.index.unwrap())),
         Err(error) => panic!("{history}: {error}"),
     }
 }
