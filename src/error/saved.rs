@@ -14,7 +14,7 @@ use core::fmt;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SavedFault {
-    /// The file has nothing but white space.
+    /// The file has nothing but white space, NULs, or bytes that are not text.
     Empty,
     /// The file has more than [`MAX_SAVED`](crate::key::MAX_SAVED) bytes.
     TooLong,
@@ -35,9 +35,9 @@ impl SavedFault {
 impl fmt::Display for SavedFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Empty => "the file is empty",
+            Self::Empty => "the file is empty, or has no text",
             Self::TooLong => "the file is too long: the limit is 64 KiB",
-            Self::NotText => "the file is not text",
+            Self::NotText => "the file is not text, or has an unusual encoding: save it in UTF-8",
             Self::Several => "the file holds several keys: remove or comment out all but one",
             Self::Commented => "the only key is in a comment",
             Self::OtherKind(Self::CARD) => {

@@ -16,6 +16,7 @@ mod find;
 mod plain;
 
 use find::{Form, RECOVERY, Rank, SHARE, UNLOCK};
+pub use plain::decode_saved;
 pub(crate) use plain::plain;
 use plain::unescaped;
 
@@ -33,6 +34,11 @@ impl UnlockKey {
     ///
     /// If that gives no key, the escapes of a JSON string, such as `\n` and `\u002B`, are undone once, and the search is
     /// repeated. So a key without escapes takes precedence. Comment lines keep their escapes.
+    ///
+    /// Only UTF-8, and UTF-16 with a byte order mark, are decoded. Other files are searched for ASCII, and NULs are
+    /// ignored. So in UTF-32 and in UTF-16 without the mark, another character may be taken for a digit or a line
+    /// ending. Save a file in UTF-8 if it has such characters in the key, directly after it, or in a line that comments
+    /// out a key.
     ///
     /// # Errors
     ///
@@ -176,7 +182,7 @@ impl RecoveryCard {
         let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
         // A line of base64 may begin with slashes.
         for line in lines.filter(|line| !matches!(line, [b'#' | b';' | b'-', ..])) {
-            for piece in line.split(|byte| b" \"'`=>".contains(byte)) {
+            for piece in line.split(|byte| *byte <= b' ' || b"\"'`=>".contains(byte)) {
                 digits.extend_from_slice(piece);
             }
         }
@@ -297,7 +303,7 @@ fn read<T>(text: &[u8], form: &Form, parse: fn(&str) -> Result<T>) -> Result<Vec
     if !keys.is_empty() {
         return Ok(keys);
     }
-    let is_binary = text.iter().any(|byte| byte.is_ascii_control() && *byte != b'\n');
+    let is_binary = text.iter().any(|byte| byte.is_ascii_control() && !byte.is_ascii_whitespace());
     Err(match other_kind(text) {
         Some(fault) => Error::Saved(fault),
         None if is_binary => Error::Saved(SavedFault::NotText),

@@ -45,6 +45,9 @@ fn files(key: &str, old: &str) -> Vec<Vec<u8>> {
         ),
         format!("\"{key}\"\r\n"),
         format!("“{key}”"),
+        format!("# {old}\r\n{key}"),
+        format!("Ключ, 密钥 🔑\r\n{key}\r\nСпасибо, 谢谢"),
+        format!("“{}” is the key", wrapped(key, 20, "\r\n")),
         format!("export SWMKEY='{key}' # prod"),
         format!("{{\"key\": \"{}\\n\"}}", key.replace('/', "\\/")),
         format!("# Schlüssel\r# {old}\r  // {old}\r{key}\r"),
@@ -58,7 +61,13 @@ fn files(key: &str, old: &str) -> Vec<Vec<u8>> {
     ];
     texts.extend([1, 7, 30, key.len() - 1].map(|width| wrapped(key, width, "\n") + "\nThanks"));
     let mut files: Vec<_> = texts.iter().flat_map(|text| encodings(text)).collect();
-    files.push([b"Schl\xfcssel:\xa0\x93", key.as_bytes(), b"\x94"].concat());
+    // Latin-1 has the control characters in whose place Windows-1252 has quotes and dashes.
+    let windows_1252 = [
+        format!("Schlüssel:\u{a0}\u{93}{key}\u{94}"),
+        format!("\u{a0}# {old}\r\nClé{key}\u{a0}ici"),
+        format!("\u{93}{}\u{94} is the key", wrapped(key, 20, "\r\n")),
+    ];
+    files.extend(windows_1252.map(|text| text.chars().map(|it| it.try_into().unwrap()).collect()));
     files.push([key.as_bytes(), &[0; 400]].concat());
     files
 }
@@ -74,7 +83,8 @@ fn every_saved_form_gives_the_same_key() {
     }
     let (key, old) = (recovery().to_text(), RecoveryKey::generate().unwrap().to_text());
     let loose = [key.to_lowercase().replace('-', " "), wrapped(&key, 40, "\n\n")];
-    for file in files(&key, &old).into_iter().chain(loose.map(String::into_bytes)) {
+    let dashes = key.bytes().map(|byte| if byte == b'-' { 0x96 } else { byte }).collect();
+    for file in files(&key, &old).into_iter().chain(loose.map(String::into_bytes)).chain([dashes]) {
         let read = RecoveryKey::from_saved(&file).map(|key| key.to_text());
         assert_eq!(read.ok().as_ref(), Some(&key), "{:?}", String::from_utf8_lossy(&file));
     }
@@ -86,6 +96,38 @@ fn every_saved_form_gives_the_same_key() {
         assert_eq!(texts(&file), shares[..1]);
     }
     assert_eq!(texts(format!("{}\n{}", *shares[0], *shares[1]).as_bytes()), shares);
+}
+
+#[test]
+fn a_no_break_space_in_an_unlock_key_is_skipped_or_named() {
+    let (key, mut read) = (unlock(0x5a), 0);
+    for file in encodings(&wrapped(&key, 20, "\u{a0}")) {
+        match UnlockKey::from_saved(&file) {
+            Ok(found) => read += usize::from(*found.to_text() == key),
+            Err(error) => assert!(matches!(error, Error::KeyText(KeyTextFault::Alphabet))),
+        }
+    }
+    // UTF-8 in both forms, and the three encodings whose mark begins like that of UTF-16.
+    assert_eq!(read, 5);
+}
+
+#[test]
+fn an_inserted_character_or_a_lookalike_gives_no_other_key() {
+    let key = unlock(0x5a);
+    for (at, own) in key.char_indices() {
+        // In UTF-16, most of these have a byte that is a digit or a line ending.
+        let inserted = ['é', '\u{200b}', '\u{202f}', '\u{3000}', '\u{441}', '上', '🔑'];
+        let full_width = char::from_u32(u32::from(own) + 0xfee0).unwrap();
+        let lookalikes = ['é', '\u{3bf}', '\u{430}', '\u{441}', full_width];
+        let changes =
+            inserted.map(|it| (it, at)).into_iter().chain(lookalikes.map(|it| (it, at + 1)));
+        for (foreign, rest) in changes {
+            for file in encodings(&format!("{}{foreign}{}\n", &key[..at], &key[rest..])) {
+                let read = UnlockKey::from_saved(&file).ok();
+                assert!(read.is_none_or(|read| *read.to_text() == key), "{file:?}");
+            }
+        }
+    }
 }
 
 #[test]
@@ -132,6 +174,8 @@ fn a_card_is_read_as_bytes_and_as_text() {
     let base64 = format!("# card\r\n{}\r\n", wrapped(&Base64::encode_string(card), 76, "\r\n"));
     let hex: Vec<_> = card.iter().map(|byte| format!("{byte:02X}")).collect();
     let mut files = encodings(&base64);
+    files.extend(encodings(&format!("“{}”", Base64::encode_string(card))));
+    files.push([b"# f\xfcr m1\r\n\x93", Base64::encode_string(card).as_bytes(), b"\x94"].concat());
     files.extend([card.to_vec(), [card, b"\r\n"].concat(), hex.join(" ").into_bytes()]);
     for file in files {
         assert_eq!(RecoveryCard::from_saved(&file).unwrap().to_bytes().expose(), card);
@@ -154,7 +198,7 @@ fn in_json(text: &str) -> [String; 3] {
 
 /// Returns JSON files that hold `key`.
 fn json_files(key: &str) -> Vec<Vec<u8>> {
-    let breaks = ["\n", "\r\n", "\r", "\t", "\u{c}", " \\\n", "\u{a0}", "\u{200b}"];
+    let breaks = ["\n", "\r\n", "\r", "\t", "\u{c}", " \\\n", "\u{2009}", "\u{200b}"];
     let mut texts = breaks.map(|between| wrapped(key, 20, between)).to_vec();
     texts.push(format!("🔑 C:\\new \"{}\"\u{8}\n", key.replace('-', "\u{2011}")));
     let strings = texts.iter().flat_map(|text| in_json(text));

@@ -1,5 +1,6 @@
 //! The search for the text of a key among other text.
 
+use super::plain::MALFORMED;
 use crate::secret::SecretBytes;
 
 /// The shape of one kind of text.
@@ -41,7 +42,7 @@ impl Form {
             let rest = text.get(at..)?;
             match rest {
                 [b'\n', ..] => (is_indent, in_comment) = (true, false),
-                [b' ', ..] => {}
+                [b' ' | MALFORMED, ..] => {}
                 [b'#' | b';', ..] | [b'/', b'/', ..] if is_indent => in_comment = true,
                 _ => is_indent = false,
             }
@@ -60,14 +61,23 @@ impl Form {
             if *wanted != if self.is_hex { first.to_ascii_uppercase() } else { *first } {
                 return None;
             }
-            rest = after.get(after.iter().take_while(|byte| b"- \n".contains(byte)).count()..)?;
+            let gap = after.iter().take_while(|byte| b" \n".contains(byte) || self.is_dash(**byte));
+            rest = after.get(gap.count()..)?;
         }
         Some(rest)
     }
 
+    /// Returns `true` for what may remain of a dash. U+2010 to U+2015 leave their low byte where they are not decoded.
+    fn is_dash(&self, byte: u8) -> bool {
+        // The other half of a malformed character may pass for a digit, which only a checksum would notice.
+        matches!(byte, b'-' | 0x10..=0x15) || (self.is_hex && byte == MALFORMED)
+    }
+
     /// Returns `true` for a digit, and for a misread one that the strict parser is to name.
     fn is_digit(&self, byte: u8) -> bool {
-        byte.is_ascii_alphanumeric() || if self.is_hex { &b"?"[..] } else { b"+/" }.contains(&byte)
+        // In UTF-16 that has no byte order mark, a Greek or Cyrillic lookalike is a false digit and a 3 or a 4.
+        let others = if self.is_hex { &b"?"[..] } else { b"+/\x03\x04" };
+        byte.is_ascii_alphanumeric() || others.contains(&byte)
     }
 
     /// Skips whatever may stand between two digits. Also returns the number of empty lines in it.
@@ -88,7 +98,7 @@ impl Form {
                 // Mail quotes with `>`. Shells continue a line with a backslash, and JSON may escape a slash.
                 [b' ' | b'>' | b'#', after @ ..] => after,
                 [b'\\', after @ ..] if matches!(after, [b'\n' | b'/', ..]) => after,
-                [b'-', after @ ..] if self.is_hex => after,
+                [dash, after @ ..] if self.is_hex && self.is_dash(*dash) => after,
                 _ => return (rest, empty_lines),
             };
         }
@@ -121,7 +131,7 @@ impl Form {
             [extra, ..] if is_whole && extra != b'?' && self.is_digit(extra) => {
                 text.extend_from_slice(&[extra]);
             }
-            [odd, next, ..] if !is_whole && odd.is_ascii_graphic() && self.is_digit(next) => {
+            [odd @ (b'!'..=b'~' | MALFORMED), next, ..] if !is_whole && self.is_digit(next) => {
                 text.extend_from_slice(&[odd]);
             }
             _ => {}

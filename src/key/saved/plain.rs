@@ -1,27 +1,36 @@
-//! Text of any encoding and typography, reduced to ASCII.
+//! The text of a saved file, and its reduction to ASCII.
 
+use crate::crypto::stack::{SHALLOW, wiped};
 use crate::secret::SecretBytes;
 
-/// Returns `bytes` as ASCII, with `\n` for every line ending, a space for other white space, `-` for dashes and `?` for
-/// other characters. Invisible characters are dropped.
+/// What stands in plain text for bytes that are not UTF-8, such as a quote or a no-break space in an 8-bit encoding,
+/// or the byte order mark of big-endian UTF-32. It is white space, but it interrupts the digits of an unlock key.
+pub(super) const MALFORMED: u8 = b'\t';
+
+/// Returns the text of a file in UTF-8, and `true` if U+FFFD replaces malformed bytes in it. The file is in UTF-16 if
+/// its byte order mark says so, and otherwise in UTF-8.
+///
+/// The caller limits `bytes`, because the buffer is three times as long.
+#[must_use]
+pub fn decode_saved(bytes: &[u8]) -> (SecretBytes, bool) {
+    wiped::<SHALLOW, _>(|| {
+        let (mut decoder, mut text) = (encoding_rs::UTF_8.new_decoder(), SecretBytes::new());
+        // With room for the worst case, one call decodes everything.
+        text.resize(decoder.max_utf8_buffer_length(bytes.len()).unwrap_or_default());
+        let (_, _, len, is_malformed) = decoder.decode_to_utf8(bytes, text.expose_mut(), true);
+        text.resize(len);
+        (text, is_malformed)
+    })
+}
+
+/// Returns the text of a file as ASCII, with `\n` for every line ending, a space for other white space, `-` for dashes
+/// and `?` for other characters. Invisible characters are dropped.
 pub(crate) fn plain(bytes: &[u8]) -> SecretBytes {
+    let (decoded, _) = decode_saved(bytes);
     let mut text = SecretBytes::with_capacity(bytes.len());
-    let mut put = writer(&mut text);
-    let (width, is_big_endian) = encoding(bytes);
-    if width == 1 {
-        for chunk in bytes.utf8_chunks() {
-            chunk.valid().chars().for_each(&mut put);
-            chunk.invalid().iter().copied().map(windows_1252).for_each(&mut put);
-        }
-    } else {
-        let next = |code: u32, byte: &u8| code << 8 | u32::from(*byte);
-        for unit in bytes.chunks_exact(width) {
-            let unit = unit.iter();
-            let code = if is_big_endian { unit.fold(0, next) } else { unit.rfold(0, next) };
-            put(char::from_u32(code).unwrap_or('?'));
-        }
-    }
-    drop(put);
+    let characters = str::from_utf8(decoded.expose()).unwrap_or_default().chars();
+    // Without its NULs, ASCII is the same in UTF-32, and in UTF-16 that has no byte order mark.
+    characters.filter(|it| *it != '\0').for_each(writer(&mut text));
     text
 }
 
@@ -75,32 +84,6 @@ fn writer(text: &mut SecretBytes) -> impl FnMut(char) {
     }
 }
 
-/// Returns the bytes per code unit, and `true` if they are big-endian.
-fn encoding(bytes: &[u8]) -> (usize, bool) {
-    // Without a byte order mark, the zeros of ASCII characters show it. Those at the end may be padding.
-    let len = bytes.iter().rposition(|byte| *byte != 0).unwrap_or_default();
-    let zeros = |at| bytes.iter().take(len).skip(at).step_by(4).filter(|byte| **byte == 0).count();
-    let [a, b, c, d] = [0, 1, 2, 3].map(zeros);
-    match bytes {
-        [0xff, 0xfe, 0, 0, ..] => (4, false),
-        [0xff, 0xfe, ..] => (2, false),
-        [0xfe, 0xff, ..] => (2, true),
-        _ if a + b + c + d <= len / 8 => (1, false),
-        _ if a + b + c + d <= len / 2 + len / 8 => (2, a + c > b + d),
-        _ => (4, a > d),
-    }
-}
-
-/// Decodes a byte as far as [`ascii`] tells characters apart.
-fn windows_1252(byte: u8) -> char {
-    match byte {
-        0x91..=0x94 => '"',
-        0x96 | 0x97 => '-',
-        0xa0.. => char::from(byte),
-        _ => '?',
-    }
-}
-
 fn ascii(character: char) -> Option<u8> {
     Some(match character {
         '\n'..='\r' | '\u{85}' | '\u{2028}' | '\u{2029}' => b'\n',
@@ -110,6 +93,7 @@ fn ascii(character: char) -> Option<u8> {
         '\u{2018}'..='\u{201f}' | '«' | '»' => b'"',
         // The full-width forms of East Asian keyboards.
         '\u{ff01}'..='\u{ff5e}' => u8::try_from(u32::from(character) - 0xfee0).ok()?,
+        char::REPLACEMENT_CHARACTER => MALFORMED,
         _ if character.is_whitespace() => b' ',
         _ => u8::try_from(character).ok().filter(u8::is_ascii).unwrap_or(b'?'),
     })

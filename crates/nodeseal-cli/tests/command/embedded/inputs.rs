@@ -182,6 +182,27 @@ fn a_swarm_manager_takes_saved_files_and_litter() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
+fn a_manifest_is_the_same_in_every_encoding() {
+    let (capture, dir) = (Capture::unpack("1-autolocked"), tempfile::tempdir().unwrap());
+    let path = format!("{}/manifest", dir.path().display());
+    assert_eq!(code(&swarm(&capture, &["manifest", "--to", &path])), 0);
+    let manifest = fs::read_to_string(path).unwrap();
+    let mut files = vec![[b"# f\xfcr m1\n\xa0", manifest.as_bytes()].concat()];
+    for start in ["", "\u{feff}", "\u{feff}# für m1\n"] {
+        let text = format!("{start}{manifest}").replace('\n', "\r\n");
+        files.push(text.encode_utf16().flat_map(u16::to_le_bytes).collect());
+        files.push(text.encode_utf16().flat_map(u16::to_be_bytes).collect());
+        files.push(text.chars().map(u32::from).flat_map(u32::to_le_bytes).collect());
+        files.push(text.chars().map(u32::from).flat_map(u32::to_be_bytes).collect());
+        files.push(text.into_bytes());
+    }
+    for file in files {
+        assert_eq!(nodeseal::swarm::Manifest::from_saved(&file).unwrap().to_text(), manifest);
+    }
+}
+
+#[test]
 fn litter_is_no_obstacle_and_stays() {
     let data = Data::new();
     data.ok(&["node", "add", "w1"]);
