@@ -7,6 +7,7 @@ use nodeseal::cluster::{
     Cluster, MAX_PAYLOAD, NewSecret, PayloadKey, Request, Required, SecretChange, ServiceInfo,
 };
 use nodeseal::id::SecretId;
+use nodeseal::key::decode_saved;
 use nodeseal::secret::SecretBytes;
 use nodeseal::time::Time;
 
@@ -108,11 +109,7 @@ pub(super) fn payload_key(session: &Session, payload: &SecretBytes) -> Result<Pa
 
 /// Returns `true` if `bytes` are only white space, in UTF-8 or in the UTF-16 that PowerShell writes.
 fn is_blank(bytes: &[u8]) -> bool {
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => rest.chunks(2).all(|it| matches!(it, [b'\t'..=b'\r' | b' ', 0])),
-        _ => str::from_utf8(bytes)
-            .is_ok_and(|it| it.trim_start_matches('\u{feff}').trim().is_empty()),
-    }
+    str::from_utf8(decode_saved(bytes).0.expose()).is_ok_and(|text| text.trim().is_empty())
 }
 
 const FIELDS: [Field; 6] = [
