@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use nodeseal::key::decode_saved;
 use nodeseal::secret::SecretBytes;
 use nodeseal::{Misuse, Passphrase};
 
@@ -58,15 +59,18 @@ fn is_key(bytes: &[u8]) -> bool {
 
 /// Returns the only line, without what an editor adds to it.
 fn line(bytes: &[u8]) -> nodeseal::Result<SecretBytes> {
-    let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
-    let len = bytes.iter().rposition(|byte| !b"\r\n".contains(byte)).map_or(0, |at| at + 1);
-    let line = bytes.get(..len).unwrap_or_default();
-    if !(1..=1024).contains(&len) || line.iter().any(|byte| b"\0\r\n".contains(byte)) {
-        return Err(
-            Misuse::OutOfBounds("expected one line of 1 to 1024 bytes, not in UTF-16").into()
-        );
-    }
-    Ok(SecretBytes::from(line))
+    let (text, is_malformed) = decode_saved(bytes);
+    // A slot may be for any line of bytes, even one that begins like UTF-16, so the bytes take precedence.
+    let line = only_line(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes))
+        .or_else(|| only_line(text.expose()).filter(|_| !is_malformed));
+    let expected =
+        "expected one line of 1 to 1024 bytes, in UTF-8 or in UTF-16 with a byte order mark";
+    Ok(line.ok_or(Misuse::OutOfBounds(expected))?.into())
+}
+
+fn only_line(bytes: &[u8]) -> Option<&[u8]> {
+    let line = bytes.get(..=bytes.iter().rposition(|byte| !b"\r\n".contains(byte))?)?;
+    (line.len() <= 1024 && !line.iter().any(|byte| b"\0\r\n".contains(byte))).then_some(line)
 }
 
 /// Leaves the path out of a failure, because the argument may be the secret itself.

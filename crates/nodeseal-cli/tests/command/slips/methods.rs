@@ -21,11 +21,26 @@ fn keyring(place: &Place) -> Keyring {
 
 /// Returns a store with a passphrase that is quick to try, in the file `phrase`.
 fn with_passphrase() -> Place {
+    with_slot_for(PHRASE.as_bytes())
+}
+
+/// Like [`with_passphrase`]. The library adds the slot, so it is for these very bytes.
+fn with_slot_for(phrase: &[u8]) -> Place {
     let place = Place::locked();
-    let passphrase = Passphrase::new(SecretBytes::from(PHRASE.as_bytes())).unwrap();
+    let passphrase = Passphrase::new(SecretBytes::from(phrase)).unwrap();
     keyring(&place).add_passphrase(&passphrase, Costs::FLOOR).unwrap();
-    place.write("phrase", PHRASE.as_bytes());
+    place.write("phrase", phrase);
     place
+}
+
+fn opens(place: &Place, file: &[u8]) -> bool {
+    place.write("phrase", file);
+    place.code("secret ls --passphrase-file phrase") == 0
+}
+
+/// Returns `text` in UTF-16 with a byte order mark.
+fn utf16(text: &str, order: fn(u16) -> [u8; 2]) -> Vec<u8> {
+    format!("\u{feff}{text}").encode_utf16().flat_map(order).collect()
 }
 
 /// Stands in for the other build's TPM.
@@ -81,10 +96,65 @@ fn an_added_passphrase_opens_the_store() {
 }
 
 #[test]
+fn a_passphrase_in_utf_16_opens_the_same_slot() {
+    // The limit is for the UTF-8.
+    for phrase in [PHRASE, " Grüße, 世界 🔑 ", &"a".repeat(1024)] {
+        let place = with_slot_for(phrase.as_bytes());
+        for order in [u16::to_le_bytes, u16::to_be_bytes] {
+            for end in ["\r\n", ""] {
+                assert!(opens(&place, &utf16(&format!("{phrase}{end}"), order)), "{phrase}{end:?}");
+            }
+        }
+    }
+    let place = Place::locked();
+    place.write("phrase", &utf16(&format!("{PHRASE}\r\n"), u16::to_le_bytes));
+    place.ok(&format!("unlock-method add passphrase {KEY} <phrase"));
+    assert!(opens(&place, PHRASE.as_bytes()));
+}
+
+#[test]
+fn a_passphrase_that_is_one_line_of_bytes_is_not_decoded() {
+    let phrases: [&[u8]; 8] = [
+        " Grüße\taus Köln ".as_bytes(),
+        b"Gr\xfc\xdfe aus K\xf6ln",
+        b"\xff\xfecorrect horse!",
+        b"\xfe\xffcorrect horse",
+        b"\xef\xbbcorrect horse",
+        // Slots exist for these too: UTF-16 that has neither a NUL nor a line ending.
+        &utf16("парольпароль", u16::to_le_bytes),
+        &utf16("парольпароль", u16::to_be_bytes),
+        &[0xff; 1024],
+    ];
+    for phrase in phrases {
+        let place = with_slot_for(phrase);
+        for (mark, end) in [("", ""), ("", "\n"), ("\u{feff}", "\r\n\r\n")] {
+            let file = [mark.as_bytes(), phrase, end.as_bytes()].concat();
+            assert!(opens(&place, &file), "{file:?}");
+        }
+    }
+    let place = with_slot_for("\u{feff}correct horse".as_bytes());
+    assert!(opens(&place, "\u{feff}\u{feff}correct horse".as_bytes()));
+}
+
+#[test]
 fn a_doubtful_passphrase_is_not_added() {
     let place = Place::locked();
     let add = format!("unlock-method add passphrase {KEY}");
     let (key, long) = (place.read("key"), [b'a'; 1025]);
+    let wide = |text: &str| utf16(text, u16::to_le_bytes);
+    for bad in [
+        wide("\r\n"),
+        wide("two lines\r\nof text"),
+        wide(&"é".repeat(513)),
+        wide(&text(&key)),
+        // Half a code unit, half a surrogate pair, and UTF-32.
+        [wide(PHRASE), b"\n".to_vec()].concat(),
+        [wide(PHRASE), b"\x3d\xd8".to_vec()].concat(),
+        format!("\u{feff}{PHRASE}").chars().flat_map(|it| u32::from(it).to_le_bytes()).collect(),
+    ] {
+        place.write("phrase", &bad);
+        assert!([1, 3].contains(&place.code(&format!("{add} <phrase"))), "{bad:?}");
+    }
     for bad in [&b""[..], b"short\n", b"two lines\nof text", b"u\0t\0f\0-\0x\0", &long, &key] {
         place.write("phrase", bad);
         assert!([1, 3].contains(&place.code(&format!("{add} <phrase"))), "{bad:?}");
