@@ -3,7 +3,6 @@
 //! Nothing else here knows how changes are queued and made durable.
 
 mod appends;
-mod tasks;
 mod turns;
 mod writer;
 
@@ -18,7 +17,6 @@ use nodeseal::store::Change;
 use nodeseal::{Error, Store};
 
 use appends::Appends;
-use tasks::Tasks;
 pub(crate) use turns::Turns;
 use writer::Writer;
 pub(crate) use writer::{Coming, Done};
@@ -52,7 +50,7 @@ struct Shared {
     store: Store,
     writer: Writer,
     appends: Appends,
-    tasks: Arc<Tasks>,
+    readers: Arc<()>,
     /// Dropped after the other handles.
     gone: Option<Sender<()>>,
 }
@@ -70,17 +68,16 @@ impl Drop for Shared {
 
 impl Threads {
     pub(crate) fn new(store: Store) -> Self {
-        let tasks = Arc::<Tasks>::default();
-        let seen = Arc::clone(&tasks);
         // Not at the drop: an engine's tasks keep their handles for a moment after its shutdown.
-        store.closes_after_tasks(move || seen.need_caller());
-        let (writer, appends) = (Writer::new(store.clone()), Appends::default());
-        Self { shared: Arc::new(Shared { store, writer, appends, tasks, gone: None }) }
+        store.closes_late();
+        let (writer, appends, readers) =
+            (Writer::new(store.clone()), Appends::default(), Arc::default());
+        Self { shared: Arc::new(Shared { store, writer, appends, readers, gone: None }) }
     }
 
     /// Returns the token of which each [reader](crate::Log::reader) holds a clone.
     pub(crate) fn readers(&self) -> &Arc<()> {
-        &self.shared.tasks.readers
+        &self.shared.readers
     }
 
     /// Returns the store, for calls that do not wait for the disk.
@@ -109,7 +106,6 @@ impl Threads {
         &self,
         job: impl FnOnce(&Store) -> T + Send + 'static,
     ) -> io::Result<T> {
-        let _call = self.shared.tasks.call();
         self.start(job).await.map_err(|_| panicked())
     }
 
@@ -120,7 +116,6 @@ impl Threads {
 
     /// Writes a change, after all that came before; it can be read when this returns.
     pub(crate) async fn write(&self, job: Job) -> io::Result<()> {
-        let _call = self.shared.tasks.call();
         self.shared.writer.write(job).await
     }
 

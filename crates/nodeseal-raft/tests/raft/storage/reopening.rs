@@ -47,39 +47,6 @@ fn each_way_of_opening_waits_under_any_name_of_the_directory() {
 }
 
 #[tokio::test]
-async fn a_thread_waits_only_briefly_for_a_task_that_it_alone_can_run() {
-    let (disk, dir) = (SimFs::new(), Path::new("/one-thread"));
-    disk.create_dir(dir).unwrap();
-    let options = || Options::new("raft").prepare_ahead(false);
-    let (keyring, store) = nodeseal_testkit::open_with(Arc::new(disk.clone()), dir, options);
-    let at = || Location::on(Arc::new(disk.clone()), dir.join("raft"));
-    let log = Log::<u64>::new(store).unwrap();
-    log.ends().await.unwrap();
-    let attempts = || {
-        let before = disk.operations();
-        assert!(matches!(Store::open(at(), &keyring, options()), Err(Error::Busy(_))));
-        disk.operations() - before
-    };
-    let (patient, reader) = (attempts(), log.reader());
-    let task = tokio::spawn(async { drop(reader) });
-    drop(log);
-    assert!(attempts() * 2 < patient);
-    task.await.unwrap();
-    Store::open(at(), &keyring, options()).unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_reader_is_waited_for_if_another_thread_runs_its_task() {
-    let dir = tempfile::tempdir().unwrap();
-    let log = Log::<u64>::new(open(dir.path())).unwrap();
-    log.ends().await.unwrap();
-    let reader = log.reader();
-    drop_soon(tokio::spawn(async { reader.ends().await.map(|_| reader) }).await.unwrap());
-    drop(log);
-    open(dir.path());
-}
-
-#[tokio::test]
 async fn the_audit_file_is_waited_for_too() {
     let dir = tempfile::tempdir().unwrap();
     let (log, audit) = (Log::<u64>::new(open(dir.path())).unwrap(), dir.path().join("audit.log"));

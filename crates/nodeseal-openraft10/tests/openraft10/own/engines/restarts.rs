@@ -33,32 +33,16 @@ macro_rules! restarts {
         /// Opening the files blocks the runtime's only thread.
         #[tokio::test]
         async fn a_leader_starts_right_after_its_stop() {
-            restart_leader(async |manager, _| manager.stop().await.unwrap()).await;
+            restart_leader(async |manager| manager.stop().await.unwrap()).await;
         }
 
         #[tokio::test(flavor = "multi_thread")]
         async fn a_leader_starts_right_after_a_bare_shutdown() {
-            restart_leader(async |manager, _| manager.raft().shutdown().await.unwrap()).await;
-        }
-
-        #[tokio::test]
-        async fn a_loop_that_retries_outlasts_a_bare_shutdown_on_one_thread() {
-            restart_leader(async |manager, key_file| {
-                manager.raft().shutdown().await.unwrap();
-                let me = manager.keyring().identity().clone();
-                drop(manager);
-                let begun = std::time::Instant::now();
-                while Keyring::open(key_file.clone(), &me, nodeseal::LockPolicy::Any).is_err() {
-                    // The limit is the released program's, and just short of a wait that blocks.
-                    assert!(begun.elapsed() < Duration::from_secs(2));
-                    tokio::time::sleep(Duration::from_millis(10)).await;
-                }
-            })
-            .await;
+            restart_leader(async |manager| manager.raft().shutdown().await.unwrap()).await;
         }
 
         /// Its learner is frozen, so a task of openraft is amid a call when it stops.
-        async fn restart_leader(stop: impl AsyncFn(Manager, nodeseal::keyring::Location)) {
+        async fn restart_leader(stop: impl AsyncFn(Manager)) {
             let (network, disk) = (Network::new(0), SimFs::new());
             let frozen =
                 tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -76,7 +60,7 @@ macro_rules! restarts {
             for count in 1..=4 {
                 manager.sync().await.unwrap();
                 manager.raft().client_write(add("row")).await.unwrap();
-                stop(manager, at(&disk, &format!("{dir}/keys"))).await;
+                stop(manager).await;
                 let rows = Rows::default();
                 manager = start_in(&dir, &network, &disk, 1, rows.clone()).await;
                 assert_eq!(rows.all().len(), count);
