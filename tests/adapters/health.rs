@@ -15,8 +15,12 @@ async fn a_manager_is_ready_from_its_election_to_its_stop() {
     let dir = NodeDir::new(at(&SimFs::new(), "/"), identity(1), drop);
     let protector = Protector::unlock_key(&UnlockKey::generate().unwrap());
     let keyring = dir.create(protector, &[]).unwrap().keyring().clone();
-    let opened = Manager::<Types, _>::open(1, config().into(), Network::default(), &dir, keyring);
-    let manager = opened.await.unwrap();
+    // A program may start its node in a task.
+    let own = dir.clone();
+    let opened = tokio::spawn(async move {
+        Manager::<Types, _>::open(1, config().into(), Network::default(), &own, keyring).await
+    });
+    let manager = opened.await.unwrap().unwrap();
     assert!(!dir.health().is_ready());
     manager.raft().initialize(BTreeMap::from([(1, BasicNode::default())])).await.unwrap();
     let ready = async {

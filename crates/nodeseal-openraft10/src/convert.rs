@@ -79,7 +79,7 @@ pub(crate) fn meta<C: Types>(
     Ok(format::SnapshotMeta {
         last: meta.last_log_id.as_ref().map(log_id::<C>).transpose()?,
         membership_at: members.log_id().as_ref().map(log_id::<C>).transpose()?,
-        membership: membership(C::plain(members.membership())),
+        membership: membership(members.membership()),
         // openraft 0.10 has no names for snapshots.
         id: String::new(),
     })
@@ -90,7 +90,7 @@ pub(crate) fn to_meta<C: Types>(
 ) -> io::Result<SnapshotMetaOf<C>> {
     let last_log_id = meta.last.map(to_log_id::<C>).transpose()?;
     let membership_at = meta.membership_at.map(to_log_id::<C>).transpose()?;
-    let members = C::configured(to_membership(meta.membership)?);
+    let members = to_membership(meta.membership)?;
     let last_membership = StoredMembership::new(membership_at, members);
     Ok(SnapshotMetaOf::<C> { last_log_id, last_membership })
 }
@@ -104,7 +104,7 @@ pub(crate) fn to_snapshot<C: Types>(
 pub(crate) fn stored<C: Types>(entry: C::Entry) -> io::Result<Stored<C>> {
     let id = log_id::<C>(&entry.log_id())?;
     let payload = match entry.get_membership() {
-        Some(members) => format::Payload::Membership(membership(C::plain(&members))),
+        Some(members) => format::Payload::Membership(membership(&members)),
         None => entry.into_data().map_or(format::Payload::Blank, format::Payload::Normal),
     };
     Ok(format::Entry { id, payload })
@@ -116,7 +116,7 @@ pub(crate) fn loaded<C: Types>(stored: Stored<C>) -> io::Result<C::Entry> {
         format::Payload::Blank => C::Entry::new_blank(id),
         format::Payload::Normal(data) => C::Entry::new_normal(id, data),
         format::Payload::Membership(members) => {
-            C::Entry::new_membership(id, C::configured(to_membership(members)?))
+            C::Entry::new_membership(id, to_membership(members)?)
         }
     })
 }

@@ -9,7 +9,6 @@ use nodeseal_raft::{Encoding, Import as Shared};
 use openraft::RaftTypeConfig;
 use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf};
 
-use crate::log::check_payload;
 use crate::{Types, convert};
 
 /// An unfinished copy of a stopped node's log into a new store, which does not open until it is finished.
@@ -64,7 +63,6 @@ impl<C: Types> Import<C> {
         committed: Option<LogIdOf<C>>,
         last: Option<LogIdOf<C>>,
     ) -> io::Result<Option<Self>> {
-        check_payload::<C>()?;
         let vote = vote.as_ref().map(convert::vote::<C>).transpose()?;
         let committed = committed.as_ref().map(convert::log_id::<C>).transpose()?;
         let last = last.as_ref().map(convert::log_id::<C>).transpose()?;

@@ -1,6 +1,5 @@
 //! The raft log and vote, backed by a store.
 
-use core::any::TypeId;
 use core::fmt::{self, Debug};
 use std::io;
 use std::ops::RangeBounds;
@@ -11,7 +10,7 @@ use nodeseal::store::StoreStats;
 use nodeseal_raft::machine::AsyncReplica;
 use nodeseal_raft::{Log, Settings};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
-use openraft::type_config::alias::{DefaultEntryOf, EntryPayloadOf, LogIdOf};
+use openraft::type_config::alias::LogIdOf;
 use openraft::{OptionalSend, RaftLogReader, RaftTypeConfig};
 
 use crate::convert::{Stored, loaded, log_id, stored, to_log_id, to_vote, vote};
@@ -51,8 +50,7 @@ impl<C: Types> LogStore<C> {
     /// # Errors
     ///
     /// Returns an error if the store holds another engine's vote, was exported, or if [`Store::accepted`] is not
-    /// empty: such a node must not vote before [`Rejoin`](crate::Rejoin) has replaced its log. Fails with
-    /// `InvalidInput` for openraft's `Entry` with a custom payload: see [`EntryData`](crate::EntryData).
+    /// empty: such a node must not vote before [`Rejoin`](crate::Rejoin) has replaced its log.
     pub fn new(store: Store) -> io::Result<Self> {
         Self::with(store, Settings::new())
     }
@@ -63,7 +61,6 @@ impl<C: Types> LogStore<C> {
     ///
     /// Fails like [`LogStore::new`].
     pub fn with(store: Store, settings: Settings) -> io::Result<Self> {
-        check_payload::<C>()?;
         Ok(Self { reader: LogReader { log: Log::with(store, settings)? } })
     }
 
@@ -96,17 +93,6 @@ impl<C: Types> LogStore<C> {
     pub(crate) const fn shared(&self) -> &Log<C::NodeId> {
         &self.reader.log
     }
-}
-
-/// Refuses the types for which [`EntryData`](crate::EntryData) would panic.
-pub(crate) fn check_payload<C: Types>() -> io::Result<()> {
-    if TypeId::of::<C::Entry>() == TypeId::of::<DefaultEntryOf<C>>()
-        && TypeId::of::<C::Payload>() != TypeId::of::<EntryPayloadOf<C>>()
-    {
-        let text = "a custom payload needs a custom entry type that implements `EntryData`";
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
-    }
-    Ok(())
 }
 
 fn load<C: Types>(read: io::Result<Vec<Stored<C>>>) -> io::Result<Vec<C::Entry>> {

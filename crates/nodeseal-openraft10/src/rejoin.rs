@@ -8,13 +8,12 @@ use nodeseal::Store;
 use nodeseal_raft::Transfer;
 use openraft::async_runtime::watch::{WatchReceiver, WatchSender};
 use openraft::errors::Fatal;
-use openraft::raft::{AppendEntriesRequest, SnapshotResponse, StreamAppendError};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse};
 use openraft::type_config::TypeConfigExt;
 use openraft::type_config::alias::{SnapshotOf, WatchSenderOf};
 use openraft::vote::{RaftLeaderId, RaftTerm, RaftVote};
 use openraft::{ErrorSubject, ErrorVerb, RaftTypeConfig, StorageError};
 
-use crate::version::{AppendReply, Reply};
 use crate::{Types, convert};
 
 /// The delay before returning an error to a leader, which retries immediately.
@@ -82,16 +81,16 @@ impl<C: Types> Rejoin<C> {
     pub async fn append_entries(
         &self,
         request: AppendEntriesRequest<C>,
-    ) -> Result<AppendReply<C>, Fatal<C>> {
+    ) -> Result<AppendResult<C>, Fatal<C>> {
         if let Some(higher) = self.higher(&request.vote)? {
-            return Ok(Reply::<C>::of(Err(StreamAppendError::HigherVote(higher))));
+            return Ok(Err(AppendError::HigherVote(higher)));
         }
         match request.prev_log_id {
             _ if self.is_done() => Err(stopped::<C>().await),
             // The leader looks further back, and sends a snapshot where it has purged its log. Success would
             // say that the node has this entry.
-            Some(prev) => Ok(Reply::<C>::of(Err(StreamAppendError::Conflict(prev)))),
-            None if request.entries.is_empty() => Ok(Reply::<C>::of(Ok(None))),
+            Some(log_id) => Ok(Err(AppendError::Conflict { log_id, hint: None })),
+            None if request.entries.is_empty() => Ok(Ok(None)),
             None => Err(stopped::<C>().await),
         }
     }

@@ -1,9 +1,8 @@
 //! The adapter's bounds on openraft's type configuration.
 
 use nodeseal_raft::{Data, NodeId};
-use openraft::RaftTypeConfig;
+use openraft::{Membership, RaftTypeConfig};
 
-use crate::version::PlainMembership;
 use crate::{EntryData, LeaderParts};
 
 /// The bounds on an application's types. Every `RaftTypeConfig` that meets the bounds implements
@@ -22,7 +21,8 @@ pub trait Types:
         Term: TryFrom<u64>,
         LeaderId: LeaderParts,
         Entry: EntryData,
-    > + PlainMembership
+        Membership = Membership<<Self as RaftTypeConfig>::NodeId, <Self as RaftTypeConfig>::Node>,
+    >
 {
 }
 
@@ -34,6 +34,7 @@ impl<C> Types for C where
             Term: TryFrom<u64>,
             LeaderId: LeaderParts,
             Entry: EntryData,
-        > + PlainMembership
+            Membership = Membership<<C as RaftTypeConfig>::NodeId, <C as RaftTypeConfig>::Node>,
+        >
 {
 }

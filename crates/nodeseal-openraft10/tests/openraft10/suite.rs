@@ -1,7 +1,6 @@
 //! openraft's own suite for storage, and directories that openraft 0.9 wrote.
 
 mod covered;
-mod payload;
 mod stored;
 
 use std::sync::Arc;
