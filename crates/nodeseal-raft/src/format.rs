@@ -58,7 +58,7 @@ use nodeseal::seal::{Era, LogId as SealedId};
 use serde::{Deserialize, Serialize};
 
 pub use encoding::Encoding;
-pub use error::FormatError;
+pub use error::{FormatError, ValueKind};
 pub use record::MAX_SNAPSHOT_META;
 
 /// Identifies the leader that proposed an entry, or that a node votes for.
@@ -175,7 +175,7 @@ impl<N: Serialize> LeaderId<N> {
     /// ```
     pub fn era(&self) -> Result<Era, FormatError> {
         let bytes = postcard::to_stdvec(self);
-        let bytes = bytes.map_err(|e| FormatError::not_encoded("a leader's id", e))?;
+        let bytes = bytes.map_err(|e| FormatError::not_encoded(ValueKind::LeaderId, e))?;
         Ok(Era::of_leader(&bytes))
     }
 }

@@ -9,7 +9,7 @@ use nodeseal::secret::SecretBytes;
 use serde::de::{self, DeserializeOwned, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 
-use crate::format::{FormatError, missing};
+use crate::format::{FormatError, ValueKind, missing};
 
 /// Names the format, so that a string which was stored before is not taken for a value.
 const PREFIX: &str = "json1:";
@@ -17,7 +17,7 @@ const PREFIX: &str = "json1:";
 const MAX_LEN: usize = 16 << 20;
 /// Half of what `serde_json` reads, so that the value still loads from inside a snapshot.
 const MAX_DEPTH: usize = 64;
-const WHAT: &str = "a JSON value";
+const WHAT: ValueKind = ValueKind::Json;
 
 /// A part of a command that is stored as JSON, and so has none of [postcard's limits](crate::Data).
 ///
@@ -78,11 +78,13 @@ impl<T: DeserializeOwned> Json<T> {
         if depth(text.expose()) > MAX_DEPTH {
             return Err(refused("it has more than 64 levels"));
         }
-        Self::decode(text)
-            .map_err(|why| refused(why.as_deref().unwrap_or("it does not read back from its JSON")))
+        Self::decode(text).map_err(|field| match field {
+            Some(field) => refused(&missing::lacks(&field)),
+            None => refused("it does not read back from its JSON"),
+        })
     }
 
-    /// Fails with a reason only if a field is missing.
+    /// Fails with the name of a field if that is missing.
     fn decode(text: SecretBytes) -> Result<Self, Option<String>> {
         let json = text.expose().strip_prefix(PREFIX.as_bytes()).ok_or(None)?;
         let value = serde_json::from_slice(json).map_err(|error| missing::field(&error))?;
@@ -151,10 +153,12 @@ impl<T: DeserializeOwned> Visitor<'_> for Text<T> {
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Json<T>, E> {
         let fits = text.len() <= MAX_LEN && depth(text.as_bytes()) <= MAX_DEPTH;
         let decoded = if fits { Json::decode(text.as_bytes().into()) } else { Err(None) };
-        decoded.map_err(|why| {
-            let error =
-                E::custom(why.as_deref().unwrap_or("the text is not a `Json` of this type"));
-            missing::IN_POSTCARD.set(why);
+        decoded.map_err(|field| {
+            let error = match &field {
+                Some(field) => E::custom(missing::lacks(field)),
+                None => E::custom("the text is not a `Json` of this type"),
+            };
+            missing::IN_POSTCARD.set(field);
             error
         })
     }

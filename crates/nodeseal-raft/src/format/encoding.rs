@@ -1,6 +1,6 @@
 //! The two encodings of commands and nodes' data.
 
-use super::FormatError;
+use super::{FormatError, ValueKind};
 
 /// The encoding in which a node stores commands and nodes' data. It changes nothing on the network. Declare it as
 /// [`Application::ENCODING`](crate::machine::Application::ENCODING), or record the same one on every node.
@@ -49,7 +49,7 @@ impl Encoding {
         }
     }
 
-    pub(super) const fn of_version(what: &'static str, found: u8) -> Result<Self, FormatError> {
+    pub(super) const fn of_version(what: ValueKind, found: u8) -> Result<Self, FormatError> {
         match found {
             1 => Ok(Self::Postcard),
             #[cfg(feature = "json")]
@@ -60,7 +60,7 @@ impl Encoding {
 
     /// Reads the choice that a store has recorded.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
-        const WHAT: &str = "the log";
+        const WHAT: ValueKind = ValueKind::Log;
         match bytes {
             [found] => Self::of_version(WHAT, *found),
             _ => Err(FormatError::corrupted(WHAT, "its encoding is not one byte")),

@@ -3,12 +3,49 @@
 use core::fmt;
 use std::io;
 
-pub(super) const ENTRY: &str = "an entry";
-/// The beginning of serde's message for a missing field, and of ours.
-pub(super) const MISSING: &str = "missing field `";
 const ADVICE: &str = "Leave the command's stored variants as they were. postcard cannot hold a \
                       self-describing type or new fields: use `Encoding::Json` or a `Json` (feature \
                       `json`). JSON cannot hold a NaN, or a map with compound keys";
+
+/// The kind of value that a [`FormatError`] is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ValueKind {
+    /// An entry of the log.
+    Entry,
+    /// An application's command.
+    Command,
+    /// The value in a `Json`.
+    Json,
+    /// The vote, with the ids of the committed and the purged entry.
+    Vote,
+    /// The id of a leader.
+    LeaderId,
+    /// A snapshot's data.
+    Snapshot,
+    /// A snapshot's metadata.
+    SnapshotMeta,
+    /// The log's record of its encoding.
+    Log,
+    /// A value that the first release stored.
+    FirstRelease,
+}
+
+impl fmt::Display for ValueKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Entry => "an entry",
+            Self::Command => "a command",
+            Self::Json => "a JSON value",
+            Self::Vote => "the vote",
+            Self::LeaderId => "a leader's id",
+            Self::Snapshot => "a snapshot",
+            Self::SnapshotMeta => "a snapshot's metadata",
+            Self::Log => "the log",
+            Self::FirstRelease => "a value of the first release",
+        })
+    }
+}
 
 /// An error from encoding or decoding a stored value. It contains no part of the value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,28 +54,35 @@ pub enum FormatError {
     /// The value has an unsupported format version.
     Version {
         /// The kind of the value.
-        what: &'static str,
+        what: ValueKind,
         /// The version that it states.
         found: u8,
     },
     /// The bytes do not decode: they are corrupted, or the application's types have changed.
     Corrupted {
         /// The kind of the value.
-        what: &'static str,
+        what: ValueKind,
         /// The decoder's reason.
         why: String,
+    },
+    /// The stored JSON lacks a field that the application's type requires.
+    MissingField {
+        /// The kind of the value.
+        what: ValueKind,
+        /// The name of the field.
+        field: String,
     },
     /// The value cannot be encoded.
     NotEncoded {
         /// The kind of the value.
-        what: &'static str,
+        what: ValueKind,
         /// The encoder's reason.
         why: String,
     },
     /// The value is too long.
     TooLarge {
         /// The kind of the value.
-        what: &'static str,
+        what: ValueKind,
         /// Its length in bytes.
         len: usize,
         /// The maximum length in bytes.
@@ -47,19 +91,31 @@ pub enum FormatError {
 }
 
 impl FormatError {
-    pub(super) fn corrupted(what: &'static str, why: impl ToString) -> Self {
+    pub(super) fn corrupted(what: ValueKind, why: impl ToString) -> Self {
         Self::Corrupted { what, why: why.to_string() }
     }
 
-    pub(crate) fn not_encoded(what: &'static str, why: impl ToString) -> Self {
+    pub(crate) fn not_encoded(what: ValueKind, why: impl ToString) -> Self {
         Self::NotEncoded { what, why: why.to_string() }
     }
 
     /// Turns the failure to decode what was just encoded into a failure to encode it.
     pub(crate) fn one_way(self) -> Self {
-        let Self::Corrupted { what, why } = self else { return self };
+        let (what, why) = match self {
+            Self::Corrupted { what, why } => (what, why),
+            Self::MissingField { what, field } => (what, lacks(&field)),
+            other => return other,
+        };
         Self::not_encoded(what, format_args!("it does not read back ({why})"))
     }
+}
+
+/// The beginning of serde's message for a missing field.
+pub(super) const MISSING: &str = "missing field `";
+
+/// Returns the reason for a missing field. It has serde's form, because only text passes through an enclosing value.
+pub(crate) fn lacks(field: &str) -> String {
+    format!("{MISSING}{field}`: give it `#[serde(default)]`, or an alias if it was renamed")
 }
 
 impl fmt::Display for FormatError {
@@ -72,15 +128,18 @@ impl fmt::Display for FormatError {
             Self::Version { what, found } => {
                 write!(f, "{what} has format {found}, which this version cannot read")
             }
-            Self::Corrupted { what: ENTRY, why } if !why.starts_with(MISSING) => write!(
+            Self::Corrupted { what: what @ ValueKind::Entry, why } => write!(
                 f,
-                "{ENTRY} is corrupted or does not match the application's types: {why}. {ADVICE}"
+                "{what} is corrupted or does not match the application's types: {why}. {ADVICE}"
             ),
-            Self::NotEncoded { what: ENTRY, why } => {
-                write!(f, "{ENTRY} cannot be encoded: {why}. {ADVICE}")
+            Self::NotEncoded { what: what @ ValueKind::Entry, why } => {
+                write!(f, "{what} cannot be encoded: {why}. {ADVICE}")
             }
             Self::Corrupted { what, why } => {
                 write!(f, "{what} is corrupted or does not match the application's types: {why}")
+            }
+            Self::MissingField { what, field } => {
+                write!(f, "{what} does not match the application's types: {}", lacks(field))
             }
             Self::NotEncoded { what, why } => write!(f, "{what} cannot be encoded: {why}"),
             Self::TooLarge { what, len, max } => {

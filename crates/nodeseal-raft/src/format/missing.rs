@@ -6,16 +6,17 @@ use std::io::Write;
 use nodeseal::secret::SecretBytes;
 
 use super::error::MISSING;
+pub(crate) use super::error::lacks;
 
 thread_local! {
-    /// What the last `Json` on this thread has lacked. postcard discards the message of a value's own error.
+    /// The field that the last `Json` on this thread has lacked. postcard discards the message of a value's own error.
     pub(crate) static IN_POSTCARD: Cell<Option<String>> = const { Cell::new(None) };
 }
 
-/// Returns the reason to report if `error` is about a missing field. That name comes from the program.
+/// Returns the name of the field if `error` is about a missing one. That name comes from the program.
 pub(crate) fn field(error: &serde_json::Error) -> Option<String> {
     let mut said = SecretBytes::new();
     write!(said, "{error}").ok()?;
     let (name, _) = str::from_utf8(said.expose()).ok()?.strip_prefix(MISSING)?.split_once('`')?;
-    Some(format!("{MISSING}{name}`: give it `#[serde(default)]`, or an alias if it was renamed"))
+    Some(name.to_owned())
 }

@@ -8,12 +8,12 @@ use std::io::{self, Cursor, Read, Write};
 
 use nodeseal::secret::SecretBytes;
 
-use super::FormatError;
+use super::{FormatError, ValueKind};
 
 /// No UTF-8 text begins like this.
 const MARKER: &[u8; 20] = b"\xffnodeseal-with-keys\0";
 const VERSION: u8 = 1;
-const WHAT: &str = "a snapshot";
+const WHAT: ValueKind = ValueKind::Snapshot;
 /// The bytes that are allocated before the stream has shown that it has them.
 const STEP: usize = 64 << 10;
 

@@ -7,16 +7,18 @@ use postcard::ser_flavors::Size;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::error::ENTRY;
 #[cfg(feature = "json")]
 use super::missing::IN_POSTCARD;
-use super::{Encoding, Entry, FormatError, HardState, LeaderId, LogId, Payload, SnapshotMeta};
+use super::{
+    Encoding, Entry, FormatError, HardState, LeaderId, LogId, Payload, SnapshotMeta, ValueKind,
+};
 
 /// The maximum size of a snapshot's metadata, in bytes. This allows 80 KiB per node for 200 nodes.
 pub const MAX_SNAPSHOT_META: usize = 16 << 20;
 
-const STATE: &str = "the vote";
-const META: &str = "a snapshot's metadata";
+const ENTRY: ValueKind = ValueKind::Entry;
+const STATE: ValueKind = ValueKind::Vote;
+const META: ValueKind = ValueKind::SnapshotMeta;
 
 impl<N, M, D> Entry<N, M, D> {
     /// Encodes the entry without its index, with postcard.
@@ -185,7 +187,7 @@ where
 }
 
 fn encode(
-    what: &'static str,
+    what: ValueKind,
     encoding: Encoding,
     value: &impl Serialize,
     out: &mut impl Write,
@@ -196,13 +198,13 @@ fn encode(
 }
 
 /// Returns the encoding that a record's version names, and the bytes after that.
-fn split<'a>(what: &'static str, bytes: &'a [u8]) -> Result<(Encoding, &'a [u8]), FormatError> {
+fn split(what: ValueKind, bytes: &[u8]) -> Result<(Encoding, &[u8]), FormatError> {
     let (found, value) =
         bytes.split_first().ok_or_else(|| FormatError::corrupted(what, "it is empty"))?;
     Ok((Encoding::of_version(what, *found)?, value))
 }
 
-fn whole<'a, T: Deserialize<'a>>(what: &'static str, bytes: &'a [u8]) -> Result<T, FormatError> {
+fn whole<'a, T: Deserialize<'a>>(what: ValueKind, bytes: &'a [u8]) -> Result<T, FormatError> {
     match begin(what, bytes)? {
         (value, []) => Ok(value),
         (_, rest) => {
@@ -214,14 +216,16 @@ fn whole<'a, T: Deserialize<'a>>(what: &'static str, bytes: &'a [u8]) -> Result<
 
 /// Reads the first value, and returns it with what follows.
 fn begin<'a, T: Deserialize<'a>>(
-    what: &'static str,
+    what: ValueKind,
     bytes: &'a [u8],
 ) -> Result<(T, &'a [u8]), FormatError> {
     #[cfg(feature = "json")]
     IN_POSTCARD.set(None);
     postcard::take_from_bytes(bytes).map_err(|error| {
         #[cfg(feature = "json")]
-        let error = IN_POSTCARD.take().unwrap_or_else(|| error.to_string());
+        if let Some(field) = IN_POSTCARD.take() {
+            return FormatError::MissingField { what, field };
+        }
         FormatError::corrupted(what, error)
     })
 }

@@ -4,7 +4,7 @@ use nodeseal::secret::SecretBytes;
 use serde::de::DeserializeOwned;
 use serde::{Serialize, Serializer, ser};
 
-use super::{FormatError, Membership, Payload, missing};
+use super::{FormatError, Membership, Payload, ValueKind, missing};
 
 /// A value that `serde` writes as the bytes of its JSON.
 pub(super) struct Text<'a, T>(&'a T);
@@ -18,11 +18,14 @@ impl<T: Serialize> Serialize for Text<'_, T> {
     }
 }
 
-fn parse<T: DeserializeOwned>(what: &'static str, text: &[u8]) -> Result<T, FormatError> {
+fn parse<T: DeserializeOwned>(what: ValueKind, text: &[u8]) -> Result<T, FormatError> {
     // serde's messages quote the value, which may be a secret.
-    serde_json::from_slice(text).map_err(|error| {
-        let place = || format!("its JSON fails at column {}", error.column());
-        FormatError::corrupted(what, missing::field(&error).unwrap_or_else(place))
+    serde_json::from_slice(text).map_err(|error| match missing::field(&error) {
+        Some(field) => FormatError::MissingField { what, field },
+        None => FormatError::corrupted(
+            what,
+            format_args!("its JSON fails at column {}", error.column()),
+        ),
     })
 }
 
@@ -38,7 +41,7 @@ impl<N: Ord, M> Membership<N, M> {
 impl<N: Ord> Membership<N, &[u8]> {
     pub(super) fn parse<M: DeserializeOwned>(
         self,
-        what: &'static str,
+        what: ValueKind,
     ) -> Result<Membership<N, M>, FormatError> {
         let nodes = self.nodes.into_iter().map(|(id, text)| parse(what, text).map(|it| (id, it)));
         Ok(Membership { configs: self.configs, nodes: nodes.collect::<Result<_, _>>()? })
@@ -58,7 +61,7 @@ impl<N: Ord, M, D> Payload<N, M, D> {
 impl<N: Ord> Payload<N, &[u8], &[u8]> {
     pub(super) fn parse<M: DeserializeOwned, D: DeserializeOwned>(
         self,
-        what: &'static str,
+        what: ValueKind,
     ) -> Result<Payload<N, M, D>, FormatError> {
         Ok(match self {
             Self::Blank => Payload::Blank,

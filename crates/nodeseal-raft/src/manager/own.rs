@@ -6,7 +6,7 @@ use nodeseal::secret::SecretBytes;
 
 use super::Manager;
 use crate::Data;
-use crate::format::{Encoding, Entry, FormatError, LeaderId, LogId, Payload};
+use crate::format::{Encoding, Entry, FormatError, LeaderId, LogId, Payload, ValueKind};
 
 /// The size of an entry from which its command is refused, in bytes. The store takes 64 MiB. But an entry that does not
 /// reach a follower within openraft's timeout is sent again and again, and blocks all later ones.
@@ -28,7 +28,7 @@ impl<E> Manager<E> {
         let read = entry.round_trip(encoding, &mut bytes).map_err(|error| refused(error.into()))?;
         match (entry.payload, read.payload, bytes.len()) {
             (_, _, len @ TOO_LARGE..) => Err(refused(
-                FormatError::TooLarge { what: "a command", len, max: TOO_LARGE - 1 }.into(),
+                FormatError::TooLarge { what: ValueKind::Command, len, max: TOO_LARGE - 1 }.into(),
             )),
             // With an untagged enum, a command can come back as another variant.
             (Payload::Normal(command), Payload::Normal(read), _)

@@ -1,6 +1,7 @@
 //! JSON as a store's encoding.
 
 use nodeseal::store::StoreBackup;
+use nodeseal_raft::format::FormatError;
 use nodeseal_raft::machine::restore_with;
 use nodeseal_raft::{Data, Json};
 
@@ -92,14 +93,18 @@ async fn a_value_that_does_not_read_back_is_neither_stored_nor_shown() {
 }
 
 /// Returns the error from reading `command` back as a `D`.
-async fn misread<D: Data>(encoding: Encoding, command: impl Data) -> String {
+async fn misread<D: Data>(encoding: Encoding, command: impl Data) -> FormatError {
     let store = store(&SimFs::new()).unwrap();
     encoding.record(&store).unwrap();
     let log = Log::new(store).unwrap();
     let entry = format::Entry::<_, (), _> { id: id(1, 0), payload: Payload::Normal(command) };
     log.append([entry], drop).await.unwrap();
     let error = log.read::<(), D>(..).await.err().unwrap();
-    format!("{error} {error:?}")
+    error.downcast().unwrap()
+}
+
+fn missing(error: &FormatError) -> Option<&str> {
+    if let FormatError::MissingField { field, .. } = error { Some(field) } else { None }
 }
 
 #[tokio::test]
@@ -109,19 +114,18 @@ async fn a_missing_field_is_named_and_no_value_is_shown() {
         (json!({ "zone": "a", "rack": "missing field `private`" }), false),
     ] {
         let json = Json::new(&value).unwrap();
-        for said in [
+        for error in [
             misread::<Later>(Encoding::Json, value).await,
             misread::<Json<Later>>(Encoding::Json, json.clone()).await,
             misread::<Json<Later>>(Encoding::Postcard, json).await,
         ] {
-            assert_eq!(
-                (said.contains("zone"), said.contains("private")),
-                (is_missing, false),
-                "{said}"
-            );
+            assert_eq!(missing(&error), is_missing.then_some("zone"));
+            let said = format!("{error} {error:?}");
+            assert!(!said.contains("private"), "{said}");
         }
     }
-    assert!(misread::<Command>(Encoding::Json, json!({ "op": "Add" })).await.contains("`row`"));
+    let tagged = misread::<Command>(Encoding::Json, json!({ "op": "Add" })).await;
+    assert_eq!(missing(&tagged), Some("row"));
 }
 
 /// serde cannot put a tag into bytes.

@@ -3,7 +3,7 @@
 use std::io;
 
 use nodeseal::fs::SimFs;
-use nodeseal_raft::format::{MAX_SNAPSHOT_META, Membership};
+use nodeseal_raft::format::{FormatError, MAX_SNAPSHOT_META, Membership};
 
 use crate::storage::{Meta, meta, on};
 
@@ -15,7 +15,8 @@ async fn metadata_over_the_bound_is_refused_and_nothing_is_left() {
     let nodes = (1..=5).map(|id| (id, "x".repeat(MAX_SNAPSHOT_META / 4))).collect();
     let meta = Meta { membership: Membership { configs: Vec::new(), nodes }, ..meta(9) };
     let refused = snapshots.build(&meta, |out| out.write_all(b"x")).await.err().unwrap();
-    assert!(refused.to_string().contains("at most"), "{refused}");
+    let refused = refused.downcast::<FormatError>();
+    assert!(matches!(refused, Ok(FormatError::TooLarge { .. })), "{refused:?}");
     assert_eq!(disk.paths(), before);
 }
 
