@@ -42,8 +42,9 @@ impl<C: RaftTypeConfig> LogStore<C> {
     ///
     /// # Errors
     ///
-    /// Returns an error if the store holds another engine's vote, was exported, or if [`Store::accepted`] is not
-    /// empty: such a node must not vote before [`Rejoin`](crate::Rejoin) has replaced its log.
+    /// Returns an error if the store holds another engine's vote. Fails with a [`LogRefusal`](crate::LogRefusal) inside if
+    /// the store was exported, or if [`Store::accepted`] is not empty: such a node must not vote before
+    /// [`Rejoin`](crate::Rejoin) has replaced its log.
     pub fn new(store: Store) -> io::Result<Self> {
         Self::with(store, Settings::new())
     }

@@ -1,9 +1,9 @@
 //! The hard state, which is saved as the store's vote, and whether a node may vote from it.
 
-use std::io;
+use std::{fmt, io};
 
 use nodeseal::Store;
-use nodeseal::store::Change;
+use nodeseal::store::{Accept, Change};
 
 use crate::NodeId;
 use crate::format::{FormatError, HardState};
@@ -12,12 +12,38 @@ use crate::threads::Make;
 /// The name in a store's metadata that marks it as exported.
 pub(crate) const EXPORTED: &str = "raft-exported";
 
+/// The reason why no engine may start on a store. It is the [inner error](io::Error::get_ref) of an [`io::Error`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LogRefusal {
+    /// An [`Export`](crate::Export) has marked the store.
+    Exported,
+    /// The store may lack votes and entries. The list is that of [`Store::accepted`].
+    AcceptedLoss(Vec<Accept>),
+}
+
+impl fmt::Display for LogRefusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Exported => f.write_str(
+                "the log was exported, so the node could vote twice from it: run the old program on the \
+                 export, or import that into a new directory with a new keyring",
+            ),
+            Self::AcceptedLoss(accepted) => write!(
+                f,
+                "the node must not vote, because its store may lack votes and entries (accepted: \
+                 {accepted:?}): replace the log with `Rejoin`, or call `accept_loss` if the other nodes \
+                 do not form a majority"
+            ),
+        }
+    }
+}
+
+impl std::error::Error for LogRefusal {}
+
 pub(crate) fn check_not_exported(store: &Store) -> io::Result<()> {
     if store.meta(EXPORTED).is_some() {
-        return Err(io::Error::other(
-            "the log was exported, so the node could vote twice from it: run the old program on the \
-             export, or import that into a new directory with a new keyring",
-        ));
+        return Err(io::Error::other(LogRefusal::Exported));
     }
     Ok(())
 }
@@ -25,11 +51,7 @@ pub(crate) fn check_not_exported(store: &Store) -> io::Result<()> {
 pub(crate) fn check_no_loss(store: &Store) -> io::Result<()> {
     let accepted = store.accepted();
     if !accepted.is_empty() {
-        return Err(io::Error::other(format!(
-            "the node must not vote, because its store may lack votes and entries (accepted: \
-                 {accepted:?}): replace the log with `Rejoin`, or call `accept_loss` if the other nodes \
-                 do not form a majority"
-        )));
+        return Err(io::Error::other(LogRefusal::AcceptedLoss(accepted)));
     }
     Ok(())
 }

@@ -10,13 +10,14 @@ mod sealed;
 mod wire;
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::{fs, io};
 
 use nodeseal::cluster::KeyIntent;
 use nodeseal::store::StoreBackup;
 use nodeseal::{Error, Protector, UnlockKey};
+use nodeseal_openraft10::LogRefusal;
 use openraft::{Config, SnapshotPolicy};
 use serde_json::Value;
 
@@ -101,7 +102,7 @@ async fn main() -> Result {
         network.stop(id).await?;
         cluster.unlock(id, &second)?;
         refusals += usize::from(matches!(cluster.unlock(id, &first), Err(Error::WrongKey)));
-        refusals += refused(old::start(id, &cluster.dir(id), network).await, "invalid data");
+        refusals += usize::from(is_unreadable(old::start(id, &cluster.dir(id), network).await));
     }
     fact("stopped: neither the old key nor the old program opens a node", refusals == 10)?;
     fact("three files still show a secret", plaintext_files(root.path())? == 3)?;
@@ -122,7 +123,7 @@ async fn main() -> Result {
     for id in NODES {
         network.stop(id).await?;
         moving::export(&cluster.dir(id), &cluster.unlock(id, &second)?).await?;
-        refusals += refused(cluster.start_sealed(id, &second).await, "was exported");
+        refusals += usize::from(is_exported(cluster.start_sealed(id, &second).await));
     }
     fact("exported: no sealed node starts", refusals == 5)?;
     for id in NODES {
@@ -140,7 +141,7 @@ async fn main() -> Result {
     let (dir, backup) = (cluster.dir(id), StoreBackup::open(&path)?.unlock(&second)?);
     fs::create_dir(&dir)?;
     moving::restore(&dir, &identity(id)?, id, address(id), backup, &third).await?;
-    let is_barred = refused(old::start(id, &dir, network).await, "invalid data") == 1;
+    let is_barred = is_unreadable(old::start(id, &dir, network).await);
     fact("m6 is restored from a backup, and the old program does not open it", is_barred)?;
     *cluster.acknowledged.lock() = saved;
     let client = tokio::spawn(cluster.clone().write("later row"));
@@ -176,9 +177,14 @@ fn config() -> Result<Arc<Config>> {
     Ok(config.validate()?.into())
 }
 
-/// Returns 1 if a start has failed for this reason.
-fn refused<T>(started: Result<T>, why: &str) -> usize {
-    started.is_err_and(|error| error.to_string().contains(why)).into()
+/// Returns `true` if redb has refused the text that took the old log's place.
+fn is_unreadable<T>(started: Result<T>) -> bool {
+    started.is_err_and(|error| error.to_string().contains("invalid data"))
+}
+
+fn is_exported(started: Result<Manager>) -> bool {
+    let error = started.err().and_then(|error| error.downcast::<io::Error>().ok());
+    error.is_some_and(|error| matches!(error.downcast(), Ok(LogRefusal::Exported)))
 }
 
 fn fact(text: &str, holds: bool) -> Result {

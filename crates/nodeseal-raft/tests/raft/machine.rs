@@ -238,7 +238,8 @@ async fn an_audit_file_ahead_of_the_log_is_replaced_on_request() {
     let open = || open_in(Arc::new(earlier.clone()), Path::new("/"), 4096).1;
     let log = Log::<u64>::new(open()).unwrap();
     let refused = Machine::<u64, ()>::start(&log, AUDIT).await.unwrap_err();
-    assert!(refused.to_string().contains("log"), "{refused}");
+    let refused = refused.downcast::<Error>();
+    assert!(matches!(refused, Ok(Error::RolledBack { .. })), "{refused:?}");
     drop(log);
 
     let again = earlier.after_kill();

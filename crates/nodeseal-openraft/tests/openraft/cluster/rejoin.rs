@@ -7,7 +7,7 @@ use nodeseal::fs::{Loss, SimFs};
 use nodeseal::keyring::Location;
 use nodeseal::store::{Accept, Options};
 use nodeseal::{Error, Store};
-use nodeseal_openraft::{LogStore, accept_loss};
+use nodeseal_openraft::{LogRefusal, LogStore, accept_loss};
 use nodeseal_testkit::corrupt_entry;
 use openraft::{Config, SnapshotPolicy};
 use tokio::task::JoinHandle;
@@ -136,7 +136,8 @@ async fn one_flipped_record_is_refused_accepted_and_healed() {
     let lost: Vec<_> =
         (1..=40).filter(|index| !matches!(store.entry(*index), Ok(Some(_)))).collect();
     assert_eq!(lost, [20], "all others are served");
-    assert!(LogStore::<Types>::new(store).unwrap_err().to_string().contains("must not vote"));
+    let refusal = LogStore::<Types>::new(store).unwrap_err().downcast::<LogRefusal>().unwrap();
+    assert_eq!(refusal, LogRefusal::AcceptedLoss(vec![Accept::Corruption]));
     let refused =
         Store::open(Location::on(Arc::new(copy), "/raft"), &keyring, Options::new("raft"));
     assert!(matches!(refused, Err(Error::Corrupted { .. })), "{refused:?}");

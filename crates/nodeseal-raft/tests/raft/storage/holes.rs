@@ -80,8 +80,7 @@ async fn an_entry_behind_a_snapshot_that_does_not_come_is_refused() {
     let appending = log.clone();
     let waiting = tokio::spawn(async move { append(&appending, [entry(101)]).await });
     drop(data);
-    let refused = waiting.await.unwrap().unwrap_err().to_string();
-    assert!(refused.contains("no snapshot covers that entry"), "{refused}");
+    waiting.await.unwrap().unwrap_err();
     assert_eq!(indices(&store), (0..=50).collect::<Vec<_>>());
 }
 

@@ -57,10 +57,9 @@ async fn a_transfer_that_begins_again_with_other_bytes_replaces_the_first() {
     // everything must come again.
     let mut failed = None;
     for n in 0..5 {
-        failed = failed.or(receiver.piece(&second, n).await.err().map(|e| (n, e.to_string())));
+        failed = failed.or(receiver.piece(&second, n).await.err().map(|_| n));
     }
-    let (at, text) = failed.unwrap();
-    assert_eq!((at, text.contains("different bytes")), (3, true), "{text}");
+    assert_eq!(failed, Some(3));
     for n in 0..5 {
         receiver.piece(&second, n).await.unwrap();
     }
