@@ -23,8 +23,7 @@ const BATCH: usize = 1 << 20;
 /// openraft's types.
 ///
 /// Pass it the snapshot if there is one, then the entries, and finish it. Until then the store does not open. After an
-/// error or a crash, begin again. All calls wait for the disk. Do not open the store with [`Store::open_or_create`], which knows
-/// nothing of your old log, and would start without your data.
+/// error or a crash, begin again. All calls wait for the disk.
 ///
 /// **Make the old log unopenable before the engine starts on the store.** The old program would vote twice from it, so
 /// an [`Export`](crate::Export) is the only way back from then on. The manual's page "Migrating a running cluster" has

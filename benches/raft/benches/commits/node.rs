@@ -172,7 +172,8 @@ impl Cluster {
         let running = if matches!(self.engine, Engine::Sealed | Engine::Checked) {
             let me = Identity::new("prod", &format!("m{id}"))?;
             let keyring = Keyring::open_or_create(dir.join("keys"), &me, &self.key, None)?;
-            let store = Store::open_or_create(dir.join("raft"), &keyring, Options::new("raft"))?;
+            let start = if dir.join("raft").exists() { Store::open } else { Store::create };
+            let store = start(dir.join("raft"), &keyring, Options::new("raft"))?;
             let (audit, counter) = (dir.join("audit.log"), Counter(Arc::clone(&applied)));
             Running::Sealed(
                 Manager::start_with(id, config, self.clone(), store, audit, counter).await?,

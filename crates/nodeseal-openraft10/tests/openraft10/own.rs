@@ -55,8 +55,11 @@ fn new_key() -> Arc<UnlockKey> {
 }
 
 fn store(disk: &SimFs, keyring: &Keyring) -> Store {
-    let options = Options::new("raft").segment_size(32 << 10).prepare_ahead(false);
-    Store::open_or_create(at(disk, "/raft"), keyring, options).unwrap()
+    let options = || Options::new("raft").segment_size(32 << 10).prepare_ahead(false);
+    match Store::open(at(disk, "/raft"), keyring, options()) {
+        Err(Error::Missing(_)) => Store::create(at(disk, "/raft"), keyring, options()).unwrap(),
+        opened => opened.unwrap(),
+    }
 }
 
 fn create(disk: &SimFs, id: u64, protector: Protector) -> Store {

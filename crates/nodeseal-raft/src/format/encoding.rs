@@ -12,7 +12,7 @@ use super::{FormatError, ValueKind};
 /// # fn open(keyring: &nodeseal::Keyring) -> nodeseal::Result<()> {
 /// use nodeseal::{Store, store::Options};
 ///
-/// let store = Store::open_or_create("raft", keyring, Options::new("raft"))?;
+/// let store = Store::open("raft", keyring, Options::new("raft"))?;
 /// nodeseal_raft::Encoding::Json.record(&store)?;
 /// # Ok(())
 /// # }
@@ -23,7 +23,7 @@ pub enum Encoding {
     /// The encoding of a new store. It is compact, but has [limits](crate::Data).
     Postcard,
     /// JSON (feature `json`). Types may use tagged enums, `flatten`, `skip_serializing_if` and `serde_json::Value`, and
-    /// may gain fields with `#[serde(default)]`. Release 0.1.1 cannot read it.
+    /// may gain fields with `#[serde(default)]`.
     ///
     /// Use it only if your messages are JSON too. As always in JSON, `Some(None)` and a NaN inside `Some` come back as
     /// `None`.

@@ -127,7 +127,11 @@ fn keyring(disk: &SimFs) -> Keyring {
 
 /// Opens the store as a program does that knows of no import.
 fn store(disk: &SimFs) -> nodeseal::Result<Store> {
-    Store::open_or_create(at(disk, "/sealed"), &keyring(disk), options())
+    let keyring = keyring(disk);
+    match Store::open(at(disk, "/sealed"), &keyring, options()) {
+        Err(nodeseal::Error::Missing(_)) => Store::create(at(disk, "/sealed"), &keyring, options()),
+        opened => opened,
+    }
 }
 
 impl Old {

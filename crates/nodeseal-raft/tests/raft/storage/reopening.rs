@@ -4,10 +4,10 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
+use nodeseal::Error;
 use nodeseal::fs::{Fs, RealFs};
 use nodeseal::keyring::Location;
 use nodeseal::store::Options;
-use nodeseal::{Error, Misuse};
 use nodeseal_raft::machine::AsyncReplica;
 
 use super::*;
@@ -35,15 +35,13 @@ async fn a_log_opens_right_after_it_was_dropped() {
 }
 
 #[test]
-fn each_way_of_opening_waits_under_any_name_of_the_directory() {
+fn an_opening_waits_under_any_name_of_the_directory() {
     let dir = tempfile::tempdir().unwrap();
     drop_soon(Log::<u64>::new(open(dir.path())).unwrap());
-    let mut store = open(&dir.path().join("raft/.."));
+    let store = open(&dir.path().join("raft/.."));
     let keyring = store.keyring().clone();
-    for reopen in [Store::open, Store::open_or_create] {
-        drop_soon(Log::<u64>::new(store).unwrap());
-        store = reopen(dir.path().join("raft"), &keyring, Options::new("raft")).unwrap();
-    }
+    drop_soon(Log::<u64>::new(store).unwrap());
+    Store::open(dir.path().join("raft"), &keyring, Options::new("raft")).unwrap();
 }
 
 #[tokio::test]
@@ -68,8 +66,6 @@ fn a_store_that_is_in_use_is_refused_and_no_other_one_is_waited_for() {
             (|| Location::on(Arc::new(disk.clone()), dir.join("raft")), disk.operations());
         let refused = Store::open(at(), store.keyring(), Options::new("raft"));
         assert!(matches!(refused, Err(Error::Busy(_))));
-        let refused = Store::open_or_create(at(), store.keyring(), Options::new("raft"));
-        assert!(matches!(refused, Err(Error::Misuse(Misuse::KeyspaceOpen(_)))));
         disk.operations() - before
     };
     assert!(operations(&alone, dirs[1]) * 2 < operations(&under_a_log, dirs[0]));
