@@ -61,7 +61,7 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
     /// # Errors
     ///
     /// Fails with `InvalidData` after an interrupted restore, if the application's state is ahead of the log, if the
-    /// log's snapshots are [elsewhere](crate::Settings::snapshots_elsewhere), or if its [`Encoding`] is JSON and cannot
+    /// log's snapshots are [elsewhere](crate::Settings::snapshots_elsewhere), or if its [`Encoding`] cannot
     /// hold the command's variant for the cluster.
     /// Otherwise fails like [`Machine::start`] and the application.
     pub async fn start(
@@ -136,7 +136,7 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
         Ok(machine)
     }
 
-    /// Fails if JSON cannot hold the cluster's variant. Otherwise the first maintenance would stop one leader after another.
+    /// Fails if the cluster's variant does not read back. Otherwise the first maintenance would stop one leader after another.
     fn check_variant(encoding: Encoding) -> io::Result<()> {
         let id = LogId::<N> { leader: LeaderId { term: 0, node: None }, index: 0 };
         let payload = Payload::<N, M, A::Command>::Normal(ClusterCommand::default().into());
@@ -145,11 +145,11 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
             .map(|it| it.payload)
         {
             Ok(Payload::Normal(command)) if A::cluster_command(&command).is_some() => Ok(()),
-            // Such a program starts on release 0.1.1.
-            _ if encoding == Encoding::Postcard => Ok(()),
             _ => Err(invalid(
-                "the command's variant for a `ClusterCommand` does not read back from JSON: give it \
-                 a named field, as in `Keys { keys: ClusterCommand }`",
+                "the command's variant for a `ClusterCommand` does not read back in the log's encoding: \
+                 with postcard, remove serde's `tag`, `untagged` and `flatten` from the command, or choose \
+                 `Encoding::Json`; with JSON, give the variant a named field, as in \
+                 `Keys { keys: ClusterCommand }`",
             )),
         }
     }

@@ -172,13 +172,13 @@ impl Application for Later {
 }
 
 #[tokio::test]
-async fn a_variant_that_json_cannot_hold_fails_the_start() {
+async fn a_variant_that_does_not_read_back_fails_the_start() {
     for encoding in [Encoding::Postcard, Encoding::Json] {
         let store = store(&SimFs::new()).unwrap();
         encoding.record(&store).unwrap();
         let log = Log::new(store).unwrap();
         let started = WithKeys::<u64, (), _>::start(&log, "/audit.log", Later::default()).await;
-        assert_eq!(started.is_ok(), encoding == Encoding::Postcard);
+        assert_eq!(started.unwrap_err().kind(), io::ErrorKind::InvalidData, "{encoding:?}");
     }
 }
 
