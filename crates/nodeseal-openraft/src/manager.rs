@@ -247,7 +247,8 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
         self.shared.change_keys(by, intent).await
     }
 
-    /// Returns what the operator still has to do, as far as this node knows.
+    /// Returns what the operator still has to do, as far as this node knows. On a manager from [`Manager::start_with`],
+    /// [`Duty::Maintain`] stays until you call [`Manager::maintain`].
     ///
     /// # Errors
     ///

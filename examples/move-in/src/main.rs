@@ -154,7 +154,8 @@ async fn main() -> Result {
     Ok(())
 }
 
-/// Does at once what each node's timer would, until no duty is left.
+/// Does at once what each node's timer would, until no duty is left. It writes key commands, so call it only after all nodes
+/// have moved.
 async fn maintain(managers: &[Manager]) -> Result {
     retry(async || {
         let mut duties = Vec::new();

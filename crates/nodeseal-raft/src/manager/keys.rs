@@ -90,22 +90,14 @@ impl<E: Consensus> Manager<E> {
     /// can only count the reports: the id is then `unknown`, and the report of a manager that has left the raft group
     /// counts until you remove its node.
     ///
-    /// For a manager from an adapter's `open` or `open_with`, the last duty is [`Duty::Maintain`], until the entries that
-    /// hold replaced keys are purged. That takes a snapshot, for which a full disk must first get room. After another start,
-    /// the list can be empty sooner: [`Replica::wants_snapshot`](nodeseal::cluster::Replica::wants_snapshot) tells.
+    /// The last duty is [`Duty::Maintain`], until the entries that hold replaced keys are purged. That takes a snapshot, for
+    /// which a full disk must first get room. A manager from an adapter's `open` or `open_with` does this duty by itself. On
+    /// any other, **it stays until you call [`Manager::maintain`]**, perhaps more than once.
     ///
     /// # Errors
     ///
     /// Fails with [`ManagerError::Failed`] if a thread of the store panics.
     pub async fn duties(&self) -> Result<Vec<Duty>, ManagerError> {
-        self.listed_duties(self.running.is_some()).await
-    }
-
-    /// `is_maintained` says that the task from [`Manager::maintenance`] runs.
-    pub(super) async fn listed_duties(
-        &self,
-        is_maintained: bool,
-    ) -> Result<Vec<Duty>, ManagerError> {
         // In this order, so that a report which arrives in between is judged by one of the two.
         let members = Members::of(&self.engine, &self.replica)?;
         let found = self.replica.on_store(|replica, store| {
@@ -113,8 +105,7 @@ impl<E: Consensus> Manager<E> {
         });
         let (mut duties, is_unpurged) = found.await?;
         members.add_to(&mut duties)?;
-        // Released programs that call `maintain` themselves may not do so for this duty.
-        if duties.is_empty() && is_unpurged && is_maintained {
+        if duties.is_empty() && is_unpurged {
             duties.push(Duty::Maintain);
         }
         Ok(duties)

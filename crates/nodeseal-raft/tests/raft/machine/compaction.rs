@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
+use nodeseal::cluster::Duty;
 use nodeseal::fs::SimFs;
 use nodeseal_raft::machine::{ClusterCommand, ClusterOutcome};
 use nodeseal_raft::manager::{Consensus, Manager, Written};
@@ -83,4 +84,17 @@ async fn a_key_that_is_replaced_during_a_compaction_gets_another_snapshot() {
     let (maintained, ()) = tokio::join!(manager.maintain(), async { meanwhile.await.unwrap() });
     maintained.unwrap();
     assert_eq!(engine.index.load(SeqCst), manager.replica().view().applied());
+}
+
+#[tokio::test]
+async fn a_manager_without_a_timer_must_maintain_until_a_replaced_key_is_purged() {
+    let mut node = begin(&SimFs::new()).await;
+    node.create("a").await.unwrap();
+    node.snapshot().await.unwrap();
+    let manager = Manager::new(Noting::default(), node.machine.replica().clone());
+    assert_eq!(manager.duties().await.unwrap(), []);
+    replace_payload_key(&mut node).await;
+    assert_eq!(manager.duties().await.unwrap(), [Duty::Maintain]);
+    node.snapshot().await.unwrap();
+    assert_eq!(manager.duties().await.unwrap(), []);
 }
