@@ -2,18 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 use std::time::Duration;
 
-use crate::adapter::{ClusterCommand, Manager, check_leader};
+use crate::adapter::{ClusterCommand, Manager, check_leader, config};
 use crate::errors::Fatal;
 use nodeseal::cluster::{Labels, Request};
 use nodeseal::fs::SimFs;
 use nodeseal::id::NodeId;
+use nodeseal::{NodeDir, Protector, UnlockKey};
 use openraft::raft::AppendEntriesRequest;
 use openraft::{BasicNode, Entry, EntryPayload, Vote};
 
-use super::{Network, Types, log_id, membership};
+use super::{Network, Types, at, identity, log_id, membership};
 
 /// The last entry that the node commits in term 1.
 const COMMITTED: u64 = 5;
@@ -58,7 +58,10 @@ async fn applies(node: &Manager<Types, Network>, index: u64) {
 }
 
 async fn follower() -> Manager<Types, Network> {
-    let node = Network::default().start(3, nodeseal_testkit::open(Arc::new(SimFs::new()))).await;
+    let dir = NodeDir::new(at(&SimFs::new(), "/"), identity(3), drop);
+    let protector = Protector::unlock_key(&UnlockKey::generate().unwrap());
+    let keyring = dir.create(protector, &[]).unwrap().keyring().clone();
+    let node = Manager::open(3, config().into(), Network::default(), &dir, keyring).await.unwrap();
     assert!(send(&node, request(1, 1, 0..=COMMITTED)).await);
     applies(&node, COMMITTED).await;
     node

@@ -3,11 +3,9 @@
 use core::fmt::{self, Debug};
 use std::io;
 use std::ops::RangeBounds;
-use std::path::PathBuf;
 
 use nodeseal::Store;
 use nodeseal::store::StoreStats;
-use nodeseal_raft::machine::AsyncReplica;
 use nodeseal_raft::{Log, Settings};
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{
@@ -69,18 +67,6 @@ impl<C: RaftTypeConfig> LogStore<C> {
     #[must_use]
     pub fn snapshots(&self) -> Snapshots {
         Snapshots::new(self.reader.log.snapshots())
-    }
-
-    /// Opens the cluster's replica, for a state machine that drives it by hand. `audit` is the path of the node's audit
-    /// file. This is a low-level call: [`WithKeys`](crate::WithKeys) is the safe way to have a state machine of your own.
-    ///
-    /// [`AsyncReplica`] lists what the state machine has to do.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`AsyncReplica::open`].
-    pub async fn replica(&self, audit: impl Into<PathBuf>) -> io::Result<AsyncReplica> {
-        AsyncReplica::open(&self.reader.log, audit).await
     }
 
     pub(crate) const fn shared(&self) -> &Log<C::NodeId> {

@@ -20,7 +20,7 @@ use crate::{LogStore, Snapshots};
 /// `R = `[`ClusterOutcome`] and `SnapshotData = `[`SnapshotData`]; the other types are
 /// unconstrained. Its snapshots are in the log's store.
 ///
-/// [`Manager::start`](crate::Manager::start) creates one.
+/// [`Manager::open`](crate::Manager::open) creates one.
 ///
 /// # Examples
 ///

@@ -13,14 +13,14 @@ use nodeseal::cluster::{
 use nodeseal::grant::{Assignment, NodeProgress};
 use nodeseal::id::NodeId;
 use nodeseal::{Keyring, Store};
-use nodeseal_raft::machine::{Application, AsyncReplica, ClusterCommand, ClusterOutcome, Reply};
+use nodeseal_raft::machine::{Application, AsyncReplica, Reply};
 use nodeseal_raft::manager::{Manager as Shared, ManagerError};
 use openraft::network::RaftNetworkFactory;
 use openraft::{Config, Raft, RaftTypeConfig};
 
 use crate::entry::EntryData;
 use crate::snapshot::SnapshotData;
-use crate::{LogStore, StateMachine, WithKeys};
+use crate::{LogStore, WithKeys};
 
 mod engine;
 mod node;
@@ -69,54 +69,24 @@ pub struct Manager<C: RaftTypeConfig, F> {
 
 impl<C, F> Manager<C, F>
 where
-    C: ClusterTypes
-        + RaftTypeConfig<D = ClusterCommand, R = ClusterOutcome, SnapshotData = SnapshotData>,
+    C: ClusterTypes + RaftTypeConfig<SnapshotData = SnapshotData>,
     C::Entry: EntryData<C>,
     F: RaftNetworkFactory<C> + Forward<C> + Clone,
 {
-    /// Starts the node `id` on a store that you have opened. Prefer [`Manager::open`]. `audit` is the path of the node's
-    /// audit file, which is created on first start.
+    /// Starts the node `id` on a store that you have opened, with your own state machine inside a [`WithKeys`]. `audit` is
+    /// the path of the node's audit file, which is created on first start.
     ///
-    /// This call leaves the following to you:
+    /// It writes no key command by itself, so a cluster that is migrating uses it in place of [`Manager::open_with`]. Once all
+    /// members have migrated, restart with `open_with`, because this call leaves the following to you:
     ///
-    /// - Call [`Manager::maintain`] at once, after each change of the keys, and periodically. **Otherwise the node does not
-    ///   follow a new unlock key or a leak.**
+    /// - Call [`Manager::maintain`], but only once all members have migrated: at each start, after each change of the keys,
+    ///   periodically, and for [`Duty::Maintain`]. **Otherwise the node does not follow a new unlock key or a leak.**
     /// - Watch openraft and [`Manager::duties`]. This manager raises no alert, and [`NodeDir::health`](nodeseal::NodeDir::health)
     ///   does not see it.
     /// - Rotate the DEK by age, test the providers and raise the anchor, unless the store came from
     ///   [`NodeDir::open`](nodeseal::NodeDir::open).
     ///
-    /// Only openraft may use the store. If [`Store::accepted`] is not empty, run
-    /// [`Rejoin`](crate::Rejoin) first.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`LogStore::new`], [`StateMachine::start`] and [`Raft::new`].
-    pub async fn start(
-        id: C::NodeId,
-        config: Arc<Config>,
-        network: F,
-        store: Store,
-        audit: impl Into<PathBuf>,
-    ) -> io::Result<Self> {
-        let log = LogStore::new(store)?;
-        let mut machine = StateMachine::start(&log, audit).await?;
-        machine.machine.expect_blank_first_entries();
-        machine.machine.replay(log.shared()).await?;
-        let replica = machine.replica().clone();
-        let raft = Raft::new(id, config, network.clone(), log, machine).await;
-        Ok(Self::new(raft.map_err(io::Error::other)?, replica, network))
-    }
-}
-
-impl<C, F> Manager<C, F>
-where
-    C: ClusterTypes + RaftTypeConfig<SnapshotData = SnapshotData>,
-    C::Entry: EntryData<C>,
-    F: RaftNetworkFactory<C> + Forward<C> + Clone,
-{
-    /// Like [`Manager::start`], with your own state machine inside a [`WithKeys`]. It writes no key command by itself, so a
-    /// cluster that is migrating uses it in place of [`Manager::open_with`]. It leaves the same work to you as `start`.
+    /// Only openraft may use the store. If [`Store::accepted`] is not empty, run [`Rejoin`](crate::Rejoin) first.
     ///
     /// # Errors
     ///
@@ -142,8 +112,9 @@ where
 }
 
 impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
-    /// Creates a manager from an openraft instance with a custom state machine, and that state
-    /// machine's replica from [`WithKeys::replica`] or [`LogStore::replica`].
+    /// Creates a manager without maintenance from an openraft instance and its state machine's replica. It is public for
+    /// tests that decide when the maintenance runs.
+    #[doc(hidden)]
     #[must_use]
     pub const fn new(raft: Raft<C>, replica: AsyncReplica, network: F) -> Self {
         Self { shared: Shared::new(Openraft { raft, network }, replica) }
@@ -221,8 +192,8 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     }
 
     /// Runs the routine [maintenance](Shared::maintain) of the cluster and of this node, and returns the payloads that
-    /// do not open. [`Manager::open`] and [`Manager::open_with`] run it for you. After another start, call it on
-    /// every manager: at once, after a change of the keys, and periodically. It may be repeated and interrupted.
+    /// do not open. [`Manager::open`] and [`Manager::open_with`] run it for you. After [`Manager::start_with`],
+    /// call it yourself, as described there. It may be repeated and interrupted.
     ///
     /// It waits for as long as you hold a guard under a retiring DEK, such as that of an uninstalled snapshot.
     ///
@@ -261,7 +232,6 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     ///
     /// With a [`WithKeys`], it includes the application's state, and [`restore_with`](crate::restore_with) restores it.
     /// It then also has the keyring's attachments, so prefer [`Manager::backup_without_attachments`].
-    /// With a state machine that drives [`LogStore::replica`] by hand, it holds **none of that machine's own state**.
     ///
     /// # Errors
     ///

@@ -3,11 +3,9 @@
 use core::fmt::{self, Debug};
 use std::io;
 use std::ops::RangeBounds;
-use std::path::PathBuf;
 
 use nodeseal::Store;
 use nodeseal::store::StoreStats;
-use nodeseal_raft::machine::AsyncReplica;
 use nodeseal_raft::{Log, Settings};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::type_config::alias::LogIdOf;
@@ -76,19 +74,6 @@ impl<C: Types> LogStore<C> {
     #[must_use]
     pub fn snapshots(&self) -> Snapshots<C> {
         Snapshots::new(self.reader.log.snapshots())
-    }
-
-    /// Opens the cluster's replica, for a state machine that drives it by hand. `audit` is the path of the node's audit
-    /// file. This is a low-level call: [`WithKeys`](crate::WithKeys) is the safe way to have a state machine of your own.
-    ///
-    /// [`AsyncReplica`] lists what the state machine has to do. openraft 0.10 applies entries before they are durable
-    /// on this node, so await [`AsyncReplica::sync_log`] before each [`AsyncReplica::apply`].
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`AsyncReplica::open`].
-    pub async fn replica(&self, audit: impl Into<PathBuf>) -> io::Result<AsyncReplica> {
-        AsyncReplica::open(&self.reader.log, audit).await
     }
 
     pub(crate) const fn shared(&self) -> &Log<C::NodeId> {

@@ -20,7 +20,7 @@ pub(crate) const TOGETHER: usize = 1024;
 /// The secrets of a cluster as openraft's state machine, for types with `D = `[`ClusterCommand`] and
 /// `R = `[`ClusterOutcome`]. Its snapshots are in the log's store, and its `SnapshotData` is [`Transfer`].
 ///
-/// [`Manager::start`](crate::Manager::start) creates one.
+/// [`Manager::open`](crate::Manager::open) creates one.
 ///
 /// # Examples
 ///

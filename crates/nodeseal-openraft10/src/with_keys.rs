@@ -18,7 +18,7 @@ use crate::{LogStore, SnapshotBuilder, Types};
 /// Your [`Application`] and the cluster's keys as openraft's state machine, for types with your command as `D` and a
 /// [`Reply`] as `R`. Its snapshots are in the log's store, and its `SnapshotData` is [`Transfer`].
 ///
-/// [`Manager::start_with`](crate::Manager::start_with) creates one.
+/// [`Manager::open_with`](crate::Manager::open_with) creates one.
 ///
 /// # Examples
 ///
@@ -27,7 +27,7 @@ use crate::{LogStore, SnapshotBuilder, Types};
 /// # async fn start<C: nodeseal_openraft10::Types>(store: nodeseal::Store, rows: impl Application) -> std::io::Result<()> {
 /// let log = LogStore::<C>::new(store)?;
 /// let machine = WithKeys::start(&log, "/var/lib/prod/audit.log", rows).await?; // for `Raft::new`
-/// let replica = machine.replica().clone(); // for `Manager::new`
+/// let replica = machine.replica().clone(); // to read the cluster's state
 /// # Ok(())
 /// # }
 /// ```

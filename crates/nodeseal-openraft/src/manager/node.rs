@@ -8,11 +8,12 @@ use nodeseal_raft::machine::{Application, ClusterCommand, ClusterOutcome, Reply}
 use nodeseal_raft::open_log;
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::network::RaftNetworkFactory;
-use openraft::{AsyncRuntime, Config, RaftTypeConfig};
+use openraft::{AsyncRuntime, Config, Raft, RaftTypeConfig};
 
 use super::{ClusterTypes, Forward, Manager};
 use crate::entry::EntryData;
 use crate::snapshot::SnapshotData;
+use crate::{LogStore, StateMachine};
 
 /// Returns openraft's defaults with longer timeouts. Its own are too short for entries and snapshots that wait for an
 /// fsync.
@@ -66,7 +67,8 @@ where
     ///
     /// # Errors
     ///
-    /// Fails like [`NodeDir::open`] and [`Manager::start`].
+    /// Fails like [`NodeDir::open`], [`LogStore::new`], [`StateMachine::start`] and [`Raft::new`]. If the store has an
+    /// [accepted loss](nodeseal::Store::accepted), run [`Rejoin`](crate::Rejoin) first.
     pub async fn open(
         id: C::NodeId,
         config: Arc<Config>,
@@ -74,8 +76,13 @@ where
         dir: &NodeDir,
         keyring: Keyring,
     ) -> io::Result<Self> {
-        let store = open_log(dir, keyring).await?;
-        Ok(Self::start(id, config, network, store, dir.audit_path()).await?.maintained(dir))
+        let log = LogStore::new(open_log(dir, keyring).await?)?;
+        let mut machine = StateMachine::start(&log, dir.audit_path()).await?;
+        machine.machine.expect_blank_first_entries();
+        machine.machine.replay(log.shared()).await?;
+        let replica = machine.replica().clone();
+        let raft = Raft::new(id, config, network.clone(), log, machine).await;
+        Ok(Self::new(raft.map_err(io::Error::other)?, replica, network).maintained(dir))
     }
 }
 

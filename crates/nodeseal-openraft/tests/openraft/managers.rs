@@ -28,7 +28,8 @@ use nodeseal::keyring::Location;
 use nodeseal::store::{Accept, Options};
 use nodeseal::{Error, Identity, Keyring, LockPolicy, Opened, Protector, Store, UnlockKey};
 use nodeseal_openraft::{
-    ClusterCommand, ClusterOutcome, Forward, Manager, Rejoin, SnapshotData, write_as_leader,
+    ClusterCommand, ClusterOutcome, Forward, LogStore, Manager, Rejoin, SnapshotData, StateMachine,
+    write_as_leader,
 };
 use nodeseal_testkit::corrupt_entry;
 use openraft::error::{InstallSnapshotError, RPCError, RaftError, RemoteError, Unreachable};
@@ -38,7 +39,7 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 use openraft::testing::log_id;
-use openraft::{AnyError, BasicNode, Config, Membership, SnapshotPolicy};
+use openraft::{AnyError, BasicNode, Config, Membership, Raft, SnapshotPolicy};
 
 openraft::declare_raft_types!(
     Types: D = ClusterCommand, R = ClusterOutcome, SnapshotData = SnapshotData
@@ -60,6 +61,7 @@ impl Network {
         server.ok_or_else(|| Unreachable::new(&AnyError::error("it is down")))
     }
 
+    /// Starts a manager that runs its maintenance only when the test calls it.
     async fn start(&self, id: u64, store: Store) -> Manager<Types, Self> {
         self.start_with(id, store, AUDIT.into()).await
     }
@@ -75,7 +77,11 @@ impl Network {
             ..Config::default()
         };
         let config = Arc::new(config.validate().unwrap());
-        let manager = Manager::start(id, config, self.clone(), store, audit).await.unwrap();
+        let log = LogStore::new(store).unwrap();
+        let machine = StateMachine::start(&log, audit).await.unwrap();
+        let replica = machine.replica().clone();
+        let raft = Raft::new(id, config, self.clone(), log, machine).await.unwrap();
+        let manager = Manager::new(raft, replica, self.clone());
         self.0.lock().unwrap().insert(id, Server::Member(manager.raft().clone()));
         manager
     }

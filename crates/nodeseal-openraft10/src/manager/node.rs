@@ -6,14 +6,14 @@ use std::sync::Arc;
 use nodeseal::{Keyring, NodeDir};
 use nodeseal_raft::machine::{Application, ClusterCommand, ClusterOutcome, Reply};
 use nodeseal_raft::{Transfer, open_log};
-use openraft::Config;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::network::{NetSnapshot, RaftNetworkFactory};
 use openraft::storage::RaftStateMachine;
 use openraft::type_config::TypeConfigExt;
+use openraft::{Config, Raft};
 
 use super::{ClusterTypes, Forward, Manager};
-use crate::{Types, WithKeys};
+use crate::{LogStore, StateMachine, Types, WithKeys};
 
 /// Returns openraft's defaults with longer timeouts. Its own are too short for entries and snapshots that wait for an
 /// fsync.
@@ -70,7 +70,8 @@ where
     ///
     /// # Errors
     ///
-    /// Fails like [`NodeDir::open`] and [`Manager::start`].
+    /// Fails like [`NodeDir::open`], [`LogStore::new`], [`StateMachine::start`] and [`Raft::new`]. If the store has an
+    /// [accepted loss](nodeseal::Store::accepted), run [`Rejoin`](crate::Rejoin) first.
     pub async fn open(
         id: C::NodeId,
         config: Arc<Config>,
@@ -78,8 +79,13 @@ where
         dir: &NodeDir,
         keyring: Keyring,
     ) -> io::Result<Self> {
-        let store = open_log(dir, keyring).await?;
-        Ok(Self::start(id, config, network, store, dir.audit_path()).await?.maintained(dir))
+        let log = LogStore::new(open_log(dir, keyring).await?)?;
+        let mut machine = StateMachine::start(&log, dir.audit_path()).await?;
+        machine.machine.expect_blank_first_entries();
+        machine.machine.replay(log.shared()).await?;
+        let replica = machine.replica().clone();
+        let raft = Raft::new(id, config, network.clone(), log, machine).await;
+        Ok(Self::new(raft.map_err(io::Error::other)?, replica, network).maintained(dir))
     }
 }
 

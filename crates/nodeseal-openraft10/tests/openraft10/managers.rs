@@ -21,7 +21,8 @@ use nodeseal::fs::SimFs;
 use nodeseal::keyring::Location;
 use nodeseal::{Identity, Store};
 use nodeseal_openraft10::{
-    ClusterCommand, ClusterOutcome, Forward, Manager, Transfer, check_leader, write_as_leader,
+    ClusterCommand, ClusterOutcome, Forward, LogStore, Manager, StateMachine, Transfer,
+    check_leader, write_as_leader,
 };
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
@@ -30,7 +31,7 @@ use openraft::raft::{
 };
 use openraft::storage::Snapshot;
 use openraft::type_config::alias::{LogIdOf, SnapshotOf, VoteOf};
-use openraft::{AnyError, BasicNode, Config, Membership, OptionalSend};
+use openraft::{AnyError, BasicNode, Config, Membership, OptionalSend, Raft};
 use openraft_rt_tokio::TokioRuntime;
 
 // The other tests use the other kind of leader ids.
@@ -54,6 +55,7 @@ impl Network {
         manager.ok_or_else(|| Unreachable::new(&AnyError::error("it is down")))
     }
 
+    /// Starts a manager that runs its maintenance only when the test calls it.
     async fn start(&self, id: u64, store: Store) -> Manager<Types, Self> {
         self.start_with(id, store, "/audit.log".into()).await
     }
@@ -67,7 +69,11 @@ impl Network {
             ..Config::default()
         };
         let config = Arc::new(config.validate().unwrap());
-        let manager = Manager::start(id, config, self.clone(), store, audit).await.unwrap();
+        let log = LogStore::new(store).unwrap();
+        let machine = StateMachine::start(&log, audit).await.unwrap();
+        let replica = machine.replica().clone();
+        let raft = Raft::new(id, config, self.clone(), log, machine).await.unwrap();
+        let manager = Manager::new(raft, replica, self.clone());
         self.0.lock().unwrap().insert(id, manager.clone());
         manager
     }
