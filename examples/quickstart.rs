@@ -11,12 +11,9 @@ use std::process::Command;
 use nodeseal::keyring::{Way, WayError};
 use nodeseal::seal::{Era, LogId, RECORD_OVERHEAD};
 use nodeseal::secret::SecretBytes;
-use nodeseal::store::{Change, Options, RotationStep};
+use nodeseal::store::{Change, RotationStep};
 use nodeseal::swarm;
-use nodeseal::{
-    DekId, Error, Identity, Keyring, LockPolicy, NodeDir, Opened, Protector, Reason, Store,
-    UnlockKey,
-};
+use nodeseal::{DekId, Error, Identity, Keyring, NodeDir, Protector, Reason, Store, UnlockKey};
 use sha2::{Digest, Sha256};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
@@ -81,31 +78,33 @@ fn first_steps(dir: &Path, me: &Identity) -> Result<UnlockKey> {
     Ok(unlock_key)
 }
 
-/// Uses the calls below a `NodeDir`, whose timers would finish the rotations that this steps through by hand.
+/// Tampers with the node's files, and replaces its unlock key and its DEK.
 fn attacks_and_rotations(dir: &Path, me: &Identity, unlock_key: UnlockKey) -> Result<()> {
-    let (keys, raft) = (dir.join("keys"), dir.join("raft"));
-    let key_file = keys.join("node.keys");
-    let keyring = reopen(&keys, me)?.unlock(&unlock_key)?;
+    let (key_file, raft) = (dir.join("keys/node.keys"), dir.join("raft"));
+    // Otherwise a timer would finish the rotations that this steps through by hand.
+    let node = NodeDir::new(dir, me.clone(), |alert| eprintln!("{alert}")).rotate_after(None);
+    let unlock =
+        |key: &UnlockKey| node.unlock(Some(Way::read_saved(key.to_text().as_bytes())?), || true);
+    let keyring = unlock(&unlock_key)?;
 
     println!("An attacker with access to the disk");
     let (segment, whole) = only_segment(&raft)?;
     put(&segment, &altered(&whole))?;
-    let refused = Store::open(&raft, &keyring, Options::new("raft"));
+    let refused = node.open(&keyring);
     fact!(matches!(refused, Err(Error::Corrupted { .. })), "a modified entry is refused");
     put(&segment, &whole)?;
-    let store = Store::open(&raft, &keyring, Options::new("raft"))?;
+    let store = node.open(&keyring)?;
     store.apply(entries(ENTRIES + 1, 1, &["a vote, or an entry"])?)?;
     drop(store);
     let (_, newer) = only_segment(&raft)?;
     put(&segment, &whole)?;
-    let refused = Store::open(&raft, &keyring, Options::new("raft"));
-    let refused = matches!(refused, Err(Error::RolledBack { what: "log", .. }));
-    fact!(refused, "a rolled-back log is refused");
+    let refused = node.open(&keyring);
+    fact!(matches!(refused, Err(Error::RolledBack { .. })), "a rolled-back log is refused");
     put(&segment, &newer)?;
     moved(&keyring)?;
 
     println!("Unlock key rotation");
-    let store = Store::open(&raft, &keyring, Options::new("raft"))?;
+    let store = node.open(&keyring)?;
     let (old_key, old_file, old_log) = (unlock_key, fs::read(&key_file)?, fs::read(&segment)?);
     let unlock_key = UnlockKey::generate()?;
     keyring.change_unlock_key(&unlock_key)?;
@@ -117,17 +116,17 @@ fn attacks_and_rotations(dir: &Path, me: &Identity, unlock_key: UnlockKey) -> Re
     drop((store, keyring));
     let new_file = fs::read(&key_file)?;
     put(&key_file, &old_file)?;
-    let thief = reopen(&keys, me)?.unlock(&old_key)?;
-    let opened = Store::open(&raft, &thief, Options::new("raft"));
+    let thief = unlock(&old_key)?;
+    let opened = node.open(&thief);
     fact!(matches!(opened, Err(Error::UnknownDek(_))), "old key file + old key: opens nothing new");
     drop(thief);
     put(&key_file, &new_file)?;
-    let refused = reopen(&keys, me)?.unlock(&old_key).is_err();
+    let refused = matches!(unlock(&old_key), Err(WayError::Wrong));
     fact!(refused, "the new key file does not open with the old key");
-    let keyring = reopen(&keys, me)?.unlock(&unlock_key)?;
+    let keyring = unlock(&unlock_key)?;
 
     println!("DEK rotation");
-    let store = Store::open(&raft, &keyring, Options::new("raft"))?;
+    let store = node.open(&keyring)?;
     let old: Vec<DekId> = keyring.status().deks.iter().map(|dek| dek.id).collect();
     // Queued behind the rotation that the new unlock key began. The steps below complete both.
     let _ = keyring.rotate_dek(Reason::Requested)?;
@@ -202,13 +201,6 @@ fn docker_swarm(dir: &Path) -> Result<()> {
         );
     }
     Ok(())
-}
-
-fn reopen(keys: &Path, me: &Identity) -> Result<nodeseal::LockedKeyring> {
-    match Keyring::open(keys, me, LockPolicy::Locked)? {
-        Opened::Locked(locked) => Ok(locked),
-        Opened::Unlocked(_) => Err("the key file is not locked".into()),
-    }
 }
 
 /// Returns a change that appends `texts` in one term, starting at index `first`.
