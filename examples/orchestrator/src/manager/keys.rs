@@ -1,6 +1,6 @@
 //! The cluster's keys, and those of each manager.
 
-use nodeseal::cluster::{Duty, KeyIntent, KeyRefusal, KeyStep, NodeInfo, Replica, Request};
+use nodeseal::cluster::{Cluster, Duty, KeyIntent, KeyRefusal, NodeInfo, Request};
 use nodeseal::id::NodeId;
 use nodeseal::{Protection, UnlockKey};
 use nodeseal_openraft::ManagerError;
@@ -38,17 +38,13 @@ impl Running {
         }
     }
 
-    async fn next_step(&self, intent: &KeyIntent) -> Result<Result<KeyStep, KeyRefusal>> {
-        self.current().await?;
-        let (store, intent) = (self.store.clone(), intent.clone());
-        Ok(self.manager.run(move |replica| replica.next_step(&store, &intent)).await??)
-    }
-
     /// Fails unless autolock is on, or off.
     pub(super) async fn expect_autolock(&self, on: bool) -> Result<()> {
-        let key = UnlockKey::generate()?;
-        let intent = if on { KeyIntent::replace_pending(&key) } else { KeyIntent::lock(&key) };
-        self.next_step(&intent).await?.map(drop).map_err(|refusal| refused(&refusal))
+        match (on, is_locked(&self.current().await?)) {
+            (true, false) => Err(refused(&KeyRefusal::NotLocked)),
+            (false, true) => Err(refused(&KeyRefusal::AlreadyLocked)),
+            _ => Ok(()),
+        }
     }
 
     /// Lists what is left for the operator to do.
@@ -75,18 +71,13 @@ impl Running {
         let place = Place::of(&row.labels);
         let raft_id = place.as_ref().and_then(|place| Some(place.manager.as_ref()?.0));
         if let Some(raft_id) = raft_id {
-            let key = with_key.then(UnlockKey::generate).transpose()?;
-            match self.next_step(&KeyIntent::evict(&id, key.as_ref(), &[])?).await? {
-                Ok(_) => self.check_majority(raft_id).await?,
-                Err(KeyRefusal::StillMember(_)) => {
-                    return Err("a manager cannot remove itself: ask another one".into());
-                }
-                Err(KeyRefusal::NotLocked | KeyRefusal::NewKeyNeeded) => {
-                    let advice = "pass --new-unlock-key if, and only if, the cluster is locked";
-                    return Err(advice.into());
-                }
-                Err(refusal) => return Err(refused(&refusal)),
+            if id == self.me {
+                return Err("a manager cannot remove itself: ask another one".into());
             }
+            if with_key != is_locked(&view) {
+                return Err("pass --new-unlock-key if, and only if, the cluster is locked".into());
+            }
+            self.check_majority(raft_id).await?;
         } else if with_key {
             return Err("a worker knows no unlock key: omit --new-unlock-key".into());
         }
@@ -116,36 +107,16 @@ impl Running {
         if !self.leaves(node) {
             return Err("it said again what it is: try again".into());
         }
-        self.evict(by, &id, key.as_ref()).await?;
-        if key.is_some() {
-            self.manager.run(Replica::follow_lock).await?.map_err(|error| {
-                format!(
-                    "the cluster has changed, but this manager's key file may not have: {error}"
-                )
-            })?;
-            self.await_clean_keys().await;
-        }
-        Ok(())
-    }
-
-    /// Proposes the steps of an eviction one by one, to replace the authority in between.
-    async fn evict(&self, by: &str, node: &NodeId, key: Option<&UnlockKey>) -> Result<()> {
         let group = self.members().into_values().map(|member| NodeId::new(&member.node));
-        let intent = KeyIntent::evict(node, key, &group.collect::<Result<Vec<_>, _>>()?)?;
-        let mut has_authority = false;
-        while self.manager.view().node(node).is_some() {
-            let step = self.next_step(&intent).await?.map_err(|refusal| refused(&refusal))?;
-            let KeyStep::Propose(request) = step else {
-                return Err("the keys are being changed: try again".into());
-            };
-            // Once the node is gone, it could join again with the token that it knows.
-            let removes =
-                matches!(request, Request::RemoveTask { .. } | Request::RemoveNode { .. });
-            if removes && !has_authority {
-                self.await_authority().await?;
-                has_authority = true;
-            }
-            self.propose(by, request).await?;
+        let intent = KeyIntent::evict(&id, key.as_ref(), &group.collect::<Result<Vec<_>, _>>()?)?;
+        // The payload key is replaced before the node is removed, and `admit` refuses the node's token from then on.
+        self.change_keys(by, &intent).await?;
+        self.await_authority().await.map_err(|_| {
+            "the node is removed, but the authority has not been replaced yet: the leader does that \
+             by itself, so check that there is one"
+        })?;
+        if key.is_some() {
+            self.await_clean_keys().await;
         }
         Ok(())
     }
@@ -262,6 +233,10 @@ impl Running {
         let asked = async { self.network.connect(member).await?.ask(&Ask::Keys).await };
         Ok(timeout(PATIENCE / 4, asked).await??)
     }
+}
+
+fn is_locked(view: &Cluster) -> bool {
+    view.lock_record().is_some_and(|record| record.is_locked())
 }
 
 const fn protection(protection: Protection) -> &'static str {

@@ -137,7 +137,10 @@ impl Running {
         }
         let (view, id) = (self.current().await?, authority::check_name(node)?);
         // The token of a replaced authority is not valid, even if this manager does not know the new authority yet.
-        if !self.newest_authority(&view)?.admits(place.role(), token)? {
+        let authority = self.newest_authority(&view)?;
+        // Nor is that of an authority which is about to be replaced: an evicted manager could join again with it.
+        let payload_key = view.payload_key().map_or(0, |key| key.version());
+        if !authority.admits(place.role(), token)? || authority.payload_key()? < payload_key {
             return Err(refused.into());
         }
         match view.node(&id) {
