@@ -10,14 +10,13 @@ use std::time::Duration;
 use nodeseal::cluster::{Backup, Cluster, Command, Found, Outcome, Request};
 use nodeseal::fs::{Fs, RealFs};
 use nodeseal::id::NodeId;
+use nodeseal::keyring::{Way, WayError};
 use nodeseal::peers::Holder;
 use nodeseal::secret::SecretBytes;
 use nodeseal::store::Options;
 use nodeseal::time::Time;
-use nodeseal::{
-    Identity, Keyring, LockPolicy, LockRecord, LockedKeyring, NodeDir, Opened, Protector, Store,
-    UnlockKey,
-};
+use nodeseal::{Identity, Keyring, LockPolicy, LockRecord, NodeDir, Protector, Store, UnlockKey};
+use nodeseal_openraft::unlock;
 use openraft::{Config, SnapshotPolicy};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::{Mutex, Semaphore};
@@ -45,6 +44,8 @@ type Manager = nodeseal_openraft::Manager<Types, Network>;
 
 /// The socket for operators, in the manager's directory.
 pub(crate) const SOCKET: &str = "api.sock";
+/// The directory of the log, in the manager's directory.
+const LOG: &str = "log";
 /// The attachment with the number of seconds for which certificates are to be valid.
 const LIFETIME_OF: &str = "cert-expiry";
 /// A file that marks keys and log as complete, and holds the manager's address. Without it they are created again.
@@ -108,8 +109,8 @@ impl New {
 
 enum Phase {
     New,
-    /// The unlock key is missing. `None` if the keys were unlocked but the log did not open.
-    Locked(Option<LockedKeyring>),
+    /// The unlock key is missing, or the keys were unlocked but the log did not open.
+    Locked(Box<NodeDir>),
     Running(Arc<Running>),
 }
 
@@ -163,6 +164,15 @@ impl Daemon {
         self.settings.dir.join("keys")
     }
 
+    /// Describes this manager's directory.
+    fn node_dir(&self, me: Identity) -> NodeDir {
+        let policy = if self.settings.require_lock { LockPolicy::Locked } else { LockPolicy::Any };
+        let node = me.node_id().clone();
+        let on_alert = move |alert| crate::say(&format!("{node}: {alert}"));
+        let dir = NodeDir::new(&self.settings.dir, me, on_alert);
+        dir.lock_policy(policy).log(LOG, || Options::new("raft"))
+    }
+
     /// Holds a port from now on, so that a manager cannot join and then find it taken. Connections are closed until the
     /// manager runs.
     async fn listen<F: Future<Output = Result<()>> + Send + 'static>(
@@ -200,12 +210,12 @@ impl Daemon {
         if joined != self.settings.listen {
             return Err(format!("this manager's address is {joined}: pass it as --listen").into());
         }
-        let me = Keyring::inspect(self.keys())?.identity;
-        let policy = if self.settings.require_lock { LockPolicy::Locked } else { LockPolicy::Any };
+        let dir = self.node_dir(Keyring::inspect(self.keys())?.identity);
         let mut phase = self.phase.lock().await;
-        *phase = match Keyring::open(self.keys(), &me, policy)? {
-            Opened::Locked(locked) => Phase::Locked(Some(locked)),
-            Opened::Unlocked(keyring) => Phase::Running(self.open(keyring).await?),
+        *phase = match unlock(&dir, None).await {
+            Ok(keyring) => Phase::Running(self.open(&dir, keyring).await?),
+            Err(WayError::NoSlot) => Phase::Locked(Box::new(dir)),
+            Err(error) => return Err(error.into()),
         };
         Ok(())
     }
@@ -226,22 +236,15 @@ impl Daemon {
     async fn answer(&self, by: &str, call: Call<'_>) -> Result<Reply> {
         let begins = matches!(call, Call::Init { .. } | Call::Restore { .. });
         let mut phase = self.phase.lock().await;
-        let running = match (&mut *phase, call) {
+        let running = match (&*phase, call) {
             (Phase::Running(running), call) => {
                 let running = Arc::clone(running);
                 drop(phase);
                 return running.operate(by, call).await;
             }
-            (Phase::Locked(locked), Call::Unlock { unlock_key }) => {
-                let key = UnlockKey::from_text(unlock_key)?;
-                let given = locked.take().map_or_else(|| self.open_locked(), Ok)?;
-                match given.unlock(&key) {
-                    Ok(keyring) => self.open(keyring).await?,
-                    Err(failed) => {
-                        *locked = Some(failed.locked);
-                        return Err(failed.error.into());
-                    }
-                }
+            (Phase::Locked(dir), Call::Unlock { unlock_key }) => {
+                let key = Way::key(UnlockKey::from_text(unlock_key)?);
+                self.open(dir, unlock(dir, Some(key)).await?).await?
             }
             (Phase::Locked(_), _) => {
                 return Err("the manager is locked: run `swarm unlock < KEY_FILE` first".into());
@@ -333,17 +336,21 @@ impl Daemon {
         if self.settings.dir.join(MADE).exists() {
             return Err("this directory already has a manager: restart it".into());
         }
-        let log = self.settings.dir.join("log");
         // An interrupted call can have left them.
-        for dir in [self.keys(), log.clone()].iter().filter(|dir| dir.exists()) {
+        for dir in [self.keys(), self.settings.dir.join(LOG)].iter().filter(|dir| dir.exists()) {
             fs::remove_dir_all(dir)?;
         }
-        let keyring = Tls::create(self.keys(), me, protector, &new.key, &new.papers)?;
+        let dir = self.node_dir(me.clone());
+        // --require-lock concerns restarts: the cluster can be locked after it is created.
+        let any = dir.clone().lock_policy(LockPolicy::Any);
+        let store =
+            Tls::create(&new.key, &new.papers, |attachments| any.create(protector, attachments))?;
+        // A manager that joins has no unlock key with which it could get another handle.
+        let keyring = store.keyring().clone();
         keyring.attach_public(RAFT_ID, &new.raft_id.to_le_bytes())?;
         if let Some(lifetime) = new.lifetime {
             keyring.attach_public(LIFETIME_OF, &lifetime.to_le_bytes())?;
         }
-        let store = Store::create(log, &keyring, Options::new("raft"))?;
         if let Some(state) = &new.state {
             let address = self.settings.listen.clone();
             let member = Member { node: me.node().to_owned(), address };
@@ -356,22 +363,11 @@ impl Daemon {
         RealFs::default().rename(&temp, &self.settings.dir.join(MADE))?;
         File::open(&self.settings.dir)?.sync_all()?;
         drop(store);
-        self.open(keyring).await
+        self.open(&dir, keyring).await
     }
 
-    fn open_locked(&self) -> Result<LockedKeyring> {
-        let me = Keyring::inspect(self.keys())?.identity;
-        match Keyring::open(self.keys(), &me, LockPolicy::Locked)? {
-            Opened::Locked(locked) => Ok(locked),
-            Opened::Unlocked(_) => Err("the keys are no longer locked: restart the manager".into()),
-        }
-    }
-
-    async fn open(&self, keyring: Keyring) -> Result<Arc<Running>> {
-        // It rotates the DEK by age. Peers unlock the keys, and the maintenance is our own, which reports to `status`.
-        let (settings, me) = (self.settings.clone(), keyring.identity().clone());
-        let dir = NodeDir::new(&settings.dir, me, |alert| eprintln!("{alert}"));
-        let dir = dir.log("log", || Options::new("raft"));
+    async fn open(&self, dir: &NodeDir, keyring: Keyring) -> Result<Arc<Running>> {
+        let settings = self.settings.clone();
         let store = dir.open(&keyring)?;
         let tls = Arc::new(Tls::load(&keyring)?);
         let id = keyring.attachment(RAFT_ID).and_then(|id| id.expose().try_into().ok());
@@ -444,7 +440,11 @@ impl Running {
 
 /// Returns the text of an error, with the library's next step if it has one.
 fn with_advice(error: &crate::Error) -> String {
-    let advice = error.downcast_ref().and_then(nodeseal::Error::advice);
+    let advice = match error.downcast_ref() {
+        Some(WayError::Wrong) => nodeseal::Error::WrongKey.advice(),
+        Some(WayError::File(error)) => error.advice(),
+        _ => error.downcast_ref().and_then(nodeseal::Error::advice),
+    };
     advice.map_or_else(|| error.to_string(), |advice| format!("{error}; {advice}"))
 }
 

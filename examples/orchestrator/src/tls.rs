@@ -2,14 +2,13 @@
 
 use std::io;
 use std::ops::Range;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use nodeseal::keyring::Exposed;
 use nodeseal::secret::{GuardedBytes, SecretBytes};
-use nodeseal::{Identity, Keyring, Protection, Protector};
+use nodeseal::{Keyring, Protection};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls13_signature};
@@ -90,17 +89,15 @@ pub(crate) struct Connection {
 }
 
 impl Tls {
-    /// Creates the key file of a new node, with its credentials.
-    pub(crate) fn create(
-        dir: PathBuf,
-        me: &Identity,
-        protector: Protector,
+    /// Passes a new node's credentials to `create`, as the attachments of its key file.
+    pub(crate) fn create<T>(
         key: &SecretBytes,
         papers: &Papers,
-    ) -> Result<Keyring> {
+        create: impl FnOnce(&[(&str, &[u8])]) -> nodeseal::Result<T>,
+    ) -> Result<T> {
         // In one write: with a key and no papers, a node would never be answered.
         let papers = postcard::to_stdvec(papers)?;
-        Ok(Keyring::create(dir, me, protector, &[(KEY, key.expose()), (PAPERS, &papers)])?)
+        Ok(create(&[(KEY, key.expose()), (PAPERS, &papers)])?)
     }
 
     pub(crate) fn load(keyring: &Keyring) -> Result<Self> {

@@ -137,7 +137,10 @@ async fn join(settings: &Settings) -> Result<()> {
         match joined.await {
             Ok((cluster, papers)) => {
                 let (dir, me) = (settings.dir.join("keys"), Identity::new(&cluster, node)?);
-                Tls::create(dir, &me, Protector::none(), &key, &papers)?;
+                // A worker has no log, and so no `NodeDir`.
+                Tls::create(&key, &papers, |attachments| {
+                    Keyring::create(dir, &me, Protector::none(), attachments)
+                })?;
                 return Ok(());
             }
             Err(error) => last = error,

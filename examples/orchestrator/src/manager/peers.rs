@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 
 use nodeseal::cluster::NodeInfo;
 use nodeseal::id::NodeId;
-use nodeseal::keyring::{Order, Provider, Way, WayError};
+use nodeseal::keyring::{Provider, Way, WayError};
 use nodeseal::peers::{self, Link, Peer, Standing};
 use nodeseal::secret::SecretBytes;
-use nodeseal::{Keyring, LockedKeyring};
+use nodeseal::{Keyring, LockPolicy, NodeDir, Opened};
+use nodeseal_openraft::unlock;
 use tokio::runtime::Handle;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{sleep, timeout};
@@ -72,20 +73,9 @@ impl Daemon {
         let (mut last, mut pause, mut asking) = (String::new(), PAUSE, None);
         loop {
             let mut phase = self.phase.lock().await;
-            let Phase::Locked(given) = &mut *phase else { return };
-            // The threads of a log that did not open can have the keys still.
-            let locked = given.take().map_or_else(|| self.open_locked(), Ok);
-            let failed = match locked {
-                Ok(locked) => match open(locked, &mut asking).await {
-                    Ok(keyring) => match self.open(keyring).await {
-                        Ok(running) => return *phase = Phase::Running(running),
-                        Err(error) => error.to_string(),
-                    },
-                    Err((why, locked)) => {
-                        *given = locked;
-                        why
-                    }
-                },
+            let Phase::Locked(dir) = &*phase else { return };
+            let failed = match self.open_by_peers(dir, &mut asking).await {
+                Ok(running) => return *phase = Phase::Running(running),
                 Err(error) => error.to_string(),
             };
             drop(phase);
@@ -97,24 +87,29 @@ impl Daemon {
             pause = (pause * 2).min(SELDOM);
         }
     }
-}
 
-/// Asks the others. `asking` is the same each time: so is the question, which is not counted twice.
-async fn open(
-    locked: LockedKeyring,
-    asking: &mut Option<Arc<dyn Provider>>,
-) -> Result<Keyring, (String, Option<LockedKeyring>)> {
-    if asking.is_none() {
-        let link = Arc::new(Reach { runtime: Handle::current(), network: None });
-        *asking = peers::asking(&locked, link).ok();
+    /// Asks the others once. `asking` is the same each time: so is the question, which is not counted twice.
+    async fn open_by_peers(
+        &self,
+        dir: &NodeDir,
+        asking: &mut Option<Arc<dyn Provider>>,
+    ) -> Result<Arc<Running>> {
+        let asking = match asking {
+            Some(asking) => asking,
+            None => asking.insert(self.asking()?),
+        };
+        // Not a provider of the `NodeDir`, whose tests of it would look like a copied disk to the others.
+        let way = Way::provider(peers::NAME, Arc::clone(asking)).within(WITHIN);
+        self.open(dir, unlock(dir, Some(way)).await?).await
     }
-    let Some(asking) = asking.clone() else { return Err(("no random bytes".to_owned(), None)) };
-    let way = Way::provider(peers::NAME, asking).within(WITHIN);
-    let tried = spawn_blocking(move || locked.unlock_any(vec![way], Order::InTurn)).await;
-    match tried {
-        Ok(Ok(unlocked)) => Ok(unlocked.keyring),
-        Ok(Err(still)) => Err((still.to_string(), Some(still.locked))),
-        Err(error) => Err((error.to_string(), None)),
+
+    fn asking(&self) -> Result<Arc<dyn Provider>> {
+        let me = Keyring::inspect(self.keys())?.identity;
+        let Opened::Locked(locked) = Keyring::open_read_only(self.keys(), &me, LockPolicy::Locked)?
+        else {
+            return Err("the keys are no longer locked: restart the manager".into());
+        };
+        Ok(peers::asking(&locked, Arc::new(Reach { runtime: Handle::current(), network: None }))?)
     }
 }
 
