@@ -1,7 +1,7 @@
 //! A manager: a daemon that is new, locked or running.
 
 use std::fs::{self, DirBuilder, File, Permissions};
-use std::io::Write;
+use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -15,7 +15,7 @@ use nodeseal::peers::Holder;
 use nodeseal::secret::SecretBytes;
 use nodeseal::store::Options;
 use nodeseal::time::Time;
-use nodeseal::{Identity, Keyring, LockPolicy, LockRecord, NodeDir, Protector, Store, UnlockKey};
+use nodeseal::{Alert, Identity, Keyring, LockPolicy, LockRecord, NodeDir, Protector, UnlockKey};
 use nodeseal_openraft::unlock;
 use openraft::{Config, SnapshotPolicy};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
@@ -119,7 +119,7 @@ pub(crate) struct Running {
     settings: Settings,
     me: NodeId,
     id: u64,
-    store: Store,
+    dir: NodeDir,
     manager: Manager,
     network: Network,
     lead: lead::Lead,
@@ -168,7 +168,13 @@ impl Daemon {
     fn node_dir(&self, me: Identity) -> NodeDir {
         let policy = if self.settings.require_lock { LockPolicy::Locked } else { LockPolicy::Any };
         let node = me.node_id().clone();
-        let on_alert = move |alert| crate::say(&format!("{node}: {alert}"));
+        let on_alert = move |alert| {
+            crate::say(&format!("{node}: {alert}"));
+            // Its log can no longer be written, for example. Its supervisor restarts the process.
+            if matches!(alert, Alert::Stopped(_)) {
+                std::process::exit(1);
+            }
+        };
         let dir = NodeDir::new(&self.settings.dir, me, on_alert);
         dir.lock_policy(policy).log(LOG, || Options::new("raft"))
     }
@@ -367,8 +373,6 @@ impl Daemon {
     }
 
     async fn open(&self, dir: &NodeDir, keyring: Keyring) -> Result<Arc<Running>> {
-        let settings = self.settings.clone();
-        let store = dir.open(&keyring)?;
         let tls = Arc::new(Tls::load(&keyring)?);
         let id = keyring.attachment(RAFT_ID).and_then(|id| id.expose().try_into().ok());
         let id = u64::from_le_bytes(id.ok_or("the key file lacks the manager's id")?);
@@ -384,22 +388,22 @@ impl Daemon {
             max_in_snapshot_log_to_keep: 64,
             ..nodeseal_openraft::config()
         };
-        let (config, audit) = (Arc::new(config.validate()?), dir.audit_path());
-        let manager = Manager::start(id, config, network.clone(), store.clone(), audit).await?;
+        let config = Arc::new(config.validate()?);
+        let manager = Manager::open(id, config, network.clone(), dir, keyring).await?;
         manager.run(|replica| replica.limit_payloads(wire::MAX / 2)).await?;
         let _ = network.manager.set(manager.clone());
         // openraft's metrics are zeros until it answers.
         manager.raft().with_raft_state(|_| ()).await?;
-        let me = keyring.identity().node_id().clone();
+        let me = manager.keyring().identity().node_id().clone();
         let audit = manager.run(|replica| Arc::clone(replica.audit())).await?;
-        let holder = Arc::new(Holder::new(&keyring, audit));
+        let holder = Arc::new(Holder::new(manager.keyring(), audit));
         let (lead, enrolled) = Default::default();
         let strangers = Semaphore::new(server::STRANGERS);
         let running = Running {
-            settings,
+            settings: self.settings.clone(),
             me,
             id,
-            store,
+            dir: dir.clone(),
             manager,
             network,
             lead,
@@ -433,17 +437,19 @@ impl Running {
         &self,
         job: impl FnOnce(&Keyring) -> T + Send + 'static,
     ) -> Result<T> {
-        let keyring = self.store.keyring().clone();
+        let keyring = self.manager.keyring().clone();
         Ok(spawn_blocking(move || job(&keyring)).await?)
     }
 }
 
 /// Returns the text of an error, with the library's next step if it has one.
 fn with_advice(error: &crate::Error) -> String {
-    let advice = match error.downcast_ref() {
+    // The adapter wraps the library's errors.
+    let cause = error.downcast_ref().and_then(io::Error::get_ref).unwrap_or(error.as_ref());
+    let advice = match cause.downcast_ref() {
         Some(WayError::Wrong) => nodeseal::Error::WrongKey.advice(),
         Some(WayError::File(error)) => error.advice(),
-        _ => error.downcast_ref().and_then(nodeseal::Error::advice),
+        _ => cause.downcast_ref().and_then(nodeseal::Error::advice),
     };
     advice.map_or_else(|| error.to_string(), |advice| format!("{error}; {advice}"))
 }

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
 
-use nodeseal::UnlockKey;
+use nodeseal::{Alert, UnlockKey};
 use nodeseal_example_orchestrator::api::{Call, Reply};
 use nodeseal_example_orchestrator::local::{Daemon, free_address, until};
 
@@ -136,4 +136,31 @@ async fn a_late_lock_asks_for_a_second_key_and_can_be_required() {
     manager.start().await.unwrap();
     manager.ask(Call::Unlock { unlock_key: &first }).await.unwrap_err();
     manager.ask(Call::Unlock { unlock_key: &second }).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_manager_reports_that_its_next_start_would_be_refused() {
+    let (base, address) = (tempfile::tempdir().unwrap(), free_address().unwrap());
+    let program = ["sh", "-c", "exec \"$0\" \"$@\" --require-lock", PROGRAM];
+    let mut manager = Daemon::manager(&program, base.path(), "m1", &address);
+    manager.start().await.unwrap();
+    let key = UnlockKey::generate().unwrap().to_text();
+    let init = Call::Init { cluster: "prod", node: "m1", unlock_key: Some(&key), lifetime: 3600 };
+    manager.ask(init).await.unwrap();
+    manager.kill();
+    manager.start().await.unwrap();
+    manager.ask(Call::Unlock { unlock_key: &key }).await.unwrap();
+    let shows = async |sample: &str, is_blocked: bool| {
+        let (metrics, keys) =
+            (manager.text(Call::Metrics).await?, manager.table(Call::Keys).await?);
+        Ok(metrics.lines().any(|line| line == sample) && keys[0][6].is_empty() != is_blocked)
+    };
+    until("it is ready", async || shows("nodeseal_ready 1", false).await).await.unwrap();
+
+    manager.ask(Call::Autolock { unlock_key: None }).await.unwrap();
+    let problem = "nodeseal_problem{kind=\"autolock_off\"} 1";
+    until("it has a problem", async || shows(problem, true).await).await.unwrap();
+    let alert = Alert::Unlocked.to_string();
+    let alerts = async || Ok(std::fs::read_to_string(manager.said())?.contains(&alert));
+    until("it alerts", alerts).await.unwrap();
 }

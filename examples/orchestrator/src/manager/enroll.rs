@@ -1,15 +1,12 @@
-//! A manager's work for itself: its membership in the cluster, its keys, its certificate.
+//! A manager's work for itself: its membership in the cluster, its certificate, the shares of its keys.
 
 use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
-use std::time::{Duration, Instant};
 
 use nodeseal::cluster::{
     Cluster, Found, Labels, NewSecret, NodeInfo, Request, SecretInfo, TaskState,
 };
 use nodeseal::grant::{AssignmentChange, NodeProgress, Reference};
 use nodeseal::id::{SecretId, ServiceId, TaskId};
-use tokio::sync::Mutex;
-use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::peers::Shares;
@@ -25,60 +22,38 @@ pub(super) const MANAGERS: &str = "managers";
 /// Seconds for which certificates are valid unless an operator says otherwise.
 pub(crate) const LIFETIME: u64 = 90 * 24 * 60 * 60;
 
-/// The time after which the keys are maintained even if nothing seems due.
-const ROUTINE: Duration = Duration::from_secs(30);
-/// The time after which they are looked after again if something went wrong.
-const AGAIN: Duration = Duration::from_secs(1);
-/// The time after which maintenance is given up and started again: a proposal that a snapshot overtook may never be
-/// answered.
-const STUCK: Duration = Duration::from_secs(600);
-
 /// The state of a manager's work for itself.
 #[derive(Default)]
 pub(super) struct Enrolled {
     /// The version of the authority's secret, and the authority in it.
     authority: RwLock<Option<(u64, Arc<Authority>)>>,
-    /// The reason why the keys are not as they should be, if they are not.
-    blocked: RwLock<Option<String>>,
-    /// Held while the work is done.
-    last: Mutex<Last>,
-}
-
-#[derive(Default)]
-struct Last {
-    maintained: Option<Instant>,
-    maintaining: Option<JoinHandle<Result<()>>>,
-    shares: Shares,
 }
 
 impl Running {
     pub(super) async fn stay_enrolled(self: Arc<Self>) {
-        let mut last = String::new();
+        let (mut last, mut shares) = (String::new(), Shares::default());
         let payload_key = || self.manager.view().payload_key().map(|key| key.version());
         loop {
             let known = payload_key();
-            let failed =
-                self.enroll().await.err().map(|error| error.to_string()).unwrap_or_default();
+            let failed = self
+                .enroll(&mut shares)
+                .await
+                .err()
+                .map(|error| error.to_string())
+                .unwrap_or_default();
             if failed != last && !failed.is_empty() {
                 crate::say(&format!("{}: {failed}", self.me));
             }
             last = failed;
-            if let Err(error) = &self.manager.raft().metrics().borrow().running_state {
-                // Its log can no longer be written, for example. Its supervisor restarts the process.
-                crate::say(&format!("{}: {error}", self.me));
-                std::process::exit(1);
-            }
-            // Re-sealing begins as soon as another payload key is applied.
+            // The authority is replaced as soon as another payload key is applied.
             let changed = self.manager.raft().wait(Some(PAUSE));
             let _ = changed.metrics(|_| payload_key() != known, "another payload key").await;
         }
     }
 
-    async fn enroll(&self) -> Result<()> {
-        let mut last = self.enrolled.last.lock().await;
+    async fn enroll(&self, shares: &mut Shares) -> Result<()> {
         // Without a certificate, the leader cannot be asked for the rest.
         let certified = self.renew_papers().await;
-        self.look_after_keys(&mut last).await;
         let view = self.manager.view();
         let placed = self.take_place(&view).await;
         let has_authority = matches!(view.find_secret(AUTHORITY), Found::One(_))
@@ -87,7 +62,7 @@ impl Running {
             self.create_authority().await?;
         }
         let own = match certified.and(placed) {
-            Ok(()) => self.look_after_shares(&mut last.shares).await,
+            Ok(()) => self.look_after_shares(shares).await,
             failed => failed,
         };
         // A stolen authority is replaced even if this manager cannot write its own key file.
@@ -127,48 +102,6 @@ impl Running {
         }
         let papers = self.papers(self.me.as_str(), Role::Manager, &public_key)?;
         self.keyring(move |keyring| tls.replace(keyring, key, papers)).await?
-    }
-
-    /// Lets the key file follow the cluster's lock record, and the log the DEKs: beside everything else, for that can
-    /// take long.
-    async fn look_after_keys(&self, last: &mut Last) {
-        let since = last.maintained.map_or(Duration::MAX, |at| at.elapsed());
-        if let Some(running) = last.maintaining.take_if(|running| running.is_finished()) {
-            let failed = running.await.map_err(crate::Error::from).flatten().err();
-            *write(&self.enrolled.blocked) = failed.map(|error| error.to_string());
-        }
-        if last.maintaining.is_some() {
-            if since > PATIENCE {
-                *write(&self.enrolled.blocked) =
-                    Some("it takes long, or there is no leader".to_owned());
-            }
-            return;
-        }
-        let leads = self.network.leads();
-        let is_due = match self.blocked() {
-            _ if since > ROUTINE => true,
-            Some(_) => since > AGAIN,
-            None => {
-                let asked = self.manager.run(move |replica| replica.maintenance_is_due(leads));
-                asked.await.unwrap_or(true)
-            }
-        };
-        if is_due {
-            let manager = self.manager.clone();
-            let maintain = async move {
-                let maintained = timeout(STUCK, manager.maintain()).await;
-                let unopened = maintained
-                    .map_err(|_| "the maintenance of the keys did not finish in time")??;
-                unopened.first().map_or(Ok(()), |payload| Err(payload.to_string().into()))
-            };
-            (last.maintaining, last.maintained) =
-                (Some(tokio::spawn(maintain)), Some(Instant::now()));
-        }
-    }
-
-    /// Returns the reason why the keys are not as they should be, if they are not.
-    pub(super) fn blocked(&self) -> Option<String> {
-        self.enrolled.blocked.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Publishes this node's role and key, and makes it one of the nodes that are granted the authority.

@@ -2,7 +2,7 @@
 
 use nodeseal::cluster::{Cluster, Duty, KeyIntent, KeyRefusal, NodeInfo, Request};
 use nodeseal::id::NodeId;
-use nodeseal::{Protection, UnlockKey};
+use nodeseal::{Health, Protection, UnlockKey};
 use nodeseal_openraft::ManagerError;
 use tokio::time::{sleep, timeout};
 
@@ -174,12 +174,13 @@ impl Running {
     pub(super) async fn keys(&self) -> Result<Keys> {
         let status = self.keyring(nodeseal::Keyring::status).await?;
         let oldest_dek = status.deks.iter().map(|dek| dek.made_at).min().unwrap_or_default();
+        let health = self.dir.health();
         Ok(Keys {
             version: status.kek_version,
             protection: protection(status.protection).to_owned(),
             oldest_dek,
-            to_reseal: self.store.stats().bytes_to_reseal,
-            blocked: self.blocked(),
+            to_reseal: bytes_to_reseal(&health),
+            blocked: gravest_problem(&health),
         })
     }
 
@@ -233,6 +234,21 @@ impl Running {
         let asked = async { self.network.connect(member).await?.ask(&Ask::Keys).await };
         Ok(timeout(PATIENCE / 4, asked).await??)
     }
+}
+
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it counts bytes")]
+fn bytes_to_reseal(health: &Health) -> u64 {
+    let sample = health.samples().find(|(name, ..)| *name == "nodeseal_reseal_remaining_bytes");
+    sample.map_or(0, |(.., bytes)| bytes as u64)
+}
+
+/// Leaves out the pending actions, which `swarm duties` lists.
+fn gravest_problem(health: &Health) -> Option<String> {
+    let problems = health.to_string();
+    // Each problem begins with its kind, and the gravest comes first.
+    let is_failure =
+        |line: &&str| line.split_once(':').is_some_and(|(kind, _)| kind != "action_pending");
+    problems.lines().find(is_failure).map(str::to_owned)
 }
 
 fn is_locked(view: &Cluster) -> bool {

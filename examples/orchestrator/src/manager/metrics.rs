@@ -19,8 +19,9 @@ impl Running {
         Ok(stream.write_all(answer.as_bytes()).await?)
     }
 
+    /// Returns the orchestrator's own metrics, followed by the library's.
     pub(super) async fn metrics(&self) -> Result<String> {
-        let (cluster, log) = (self.manager.view().stats(), self.store.stats());
+        let cluster = self.manager.view().stats();
         let status = self.keyring(nodeseal::Keyring::status).await?;
         let exposed = status.exposed().len();
         let mut text = String::new();
@@ -41,15 +42,8 @@ impl Running {
             "Payloads under an old payload key.",
             count(cluster.to_reseal),
         );
-        put("nodeseal_log_syncs_total", "counter", "Syncs of the log.", log.fsyncs);
-        put(
-            "nodeseal_log_entries_to_reseal",
-            "gauge",
-            "Entries under an old DEK.",
-            log.entries_to_reseal,
-        );
         put("nodeseal_deks", "gauge", "DEKs in use.", count(status.deks.len()));
         put("nodeseal_exposed", "gauge", "Keys in use that were exposed.", count(exposed));
-        Ok(text)
+        Ok(text + &self.dir.health().metrics())
     }
 }

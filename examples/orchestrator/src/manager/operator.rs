@@ -51,6 +51,9 @@ impl Running {
             Call::Duties => return self.duties().await,
             Call::NewPayloadKey => {
                 self.propose(by, self.current().await?.new_payload_key(false)?).await?;
+                // The routine maintenance would begin to re-seal up to a second later. It also reports any failure.
+                let manager = self.manager.clone();
+                tokio::spawn(async move { manager.maintain().await });
             }
 
             Call::Secrets => return Ok(secrets(&self.current().await?)),
