@@ -55,6 +55,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The time within which a change to the cluster must be applied.
 const PATIENCE: Duration = Duration::from_secs(10);
 
+const NOT_LOCKED: &str = "the keys are no longer locked: restart the manager";
+
 /// The attachment with a manager's id in openraft. One that loses its log gets a new id: otherwise it could vote twice.
 const RAFT_ID: &str = "raft-id";
 
@@ -250,7 +252,7 @@ impl Daemon {
             }
             (Phase::Locked(dir), Call::Unlock { unlock_key }) => {
                 let key = Way::key(UnlockKey::from_text(unlock_key)?);
-                self.open(dir, unlock(dir, Some(key)).await?).await?
+                self.open_locked(dir, key).await?
             }
             (Phase::Locked(_), _) => {
                 return Err("the manager is locked: run `swarm unlock < KEY_FILE` first".into());
@@ -370,6 +372,15 @@ impl Daemon {
         File::open(&self.settings.dir)?.sync_all()?;
         drop(store);
         self.open(&dir, keyring).await
+    }
+
+    /// Starts a manager that was found locked. Its key file is read again, and may have been replaced meanwhile.
+    async fn open_locked(&self, dir: &NodeDir, way: Way) -> Result<Arc<Running>> {
+        let keyring = unlock(dir, Some(way)).await?;
+        if keyring.status().slots.is_empty() {
+            return Err(NOT_LOCKED.into());
+        }
+        self.open(dir, keyring).await
     }
 
     async fn open(&self, dir: &NodeDir, keyring: Keyring) -> Result<Arc<Running>> {

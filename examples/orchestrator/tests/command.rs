@@ -164,3 +164,32 @@ async fn a_manager_reports_that_its_next_start_would_be_refused() {
     let alerts = async || Ok(std::fs::read_to_string(manager.said())?.contains(&alert));
     until("it alerts", alerts).await.unwrap();
 }
+
+#[tokio::test]
+#[expect(clippy::disallowed_methods, reason = "these files are the test's")]
+async fn a_locked_manager_refuses_unlocked_files_that_replace_its_own() {
+    let (base, address) = (tempfile::tempdir().unwrap(), free_address().unwrap());
+    let key = UnlockKey::generate().unwrap().to_text();
+    // Without the questions to its peers, the manager reads its key file only when it is told to.
+    let program = ["sh", "-c", "exec \"$0\" \"$@\" --operator-only", PROGRAM];
+    let [mut locked, mut other] =
+        ["locked", "other"].map(|name| Daemon::manager(&program, base.path(), name, &address));
+    for (manager, unlock_key) in [(&mut locked, Some(key.as_str())), (&mut other, None)] {
+        manager.start().await.unwrap();
+        manager
+            .ask(Call::Init { cluster: "prod", node: "m1", unlock_key, lifetime: 3600 })
+            .await
+            .unwrap();
+        manager.kill();
+    }
+    locked.start().await.unwrap();
+    let aside = base.path().join("aside");
+    std::fs::rename(&locked.dir, &aside).unwrap();
+    std::fs::rename(&other.dir, &locked.dir).unwrap();
+    std::fs::rename(aside.join("api.sock"), locked.dir.join("api.sock")).unwrap();
+    locked.ask(Call::Unlock { unlock_key: &key }).await.unwrap_err();
+
+    locked.kill();
+    locked.start().await.unwrap();
+    locked.ask(Call::Secrets).await.unwrap();
+}

@@ -9,13 +9,12 @@ use nodeseal::keyring::{Provider, Way, WayError};
 use nodeseal::peers::{self, Link, Peer, Standing};
 use nodeseal::secret::SecretBytes;
 use nodeseal::{Keyring, LockPolicy, NodeDir, Opened};
-use nodeseal_openraft::unlock;
 use tokio::runtime::Handle;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
 use super::network::Network;
-use super::{Daemon, PAUSE, Phase, Running};
+use super::{Daemon, NOT_LOCKED, PAUSE, Phase, Running};
 use crate::Result;
 use crate::labels::Place;
 use crate::messages::{Ask, Member};
@@ -100,14 +99,14 @@ impl Daemon {
         };
         // Not a provider of the `NodeDir`, whose tests of it would look like a copied disk to the others.
         let way = Way::provider(peers::NAME, Arc::clone(asking)).within(WITHIN);
-        self.open(dir, unlock(dir, Some(way)).await?).await
+        self.open_locked(dir, way).await
     }
 
     fn asking(&self) -> Result<Arc<dyn Provider>> {
         let me = Keyring::inspect(self.keys())?.identity;
         let Opened::Locked(locked) = Keyring::open_read_only(self.keys(), &me, LockPolicy::Locked)?
         else {
-            return Err("the keys are no longer locked: restart the manager".into());
+            return Err(NOT_LOCKED.into());
         };
         Ok(peers::asking(&locked, Arc::new(Reach { runtime: Handle::current(), network: None }))?)
     }
