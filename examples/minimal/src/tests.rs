@@ -22,8 +22,10 @@ use nodeseal::{
     Error, Identity, Keyring, LockPolicy, LockRecord, NodeDir, Opened, Protection, Protector,
     Store, UnlockKey,
 };
-use nodeseal_openraft::{ClusterCommand, ManagerError, restore, write_as_leader};
-use openraft::{BasicNode, Config, SnapshotPolicy};
+use nodeseal_openraft::{
+    ClusterCommand, LogStore, ManagerError, StateMachine, restore, write_as_leader,
+};
+use openraft::{BasicNode, Config, Raft, SnapshotPolicy};
 use serde::Deserialize as _;
 use serde::de::value::{BytesDeserializer, Error as Undecoded};
 
@@ -79,7 +81,12 @@ async fn start(disk: &SimFs, id: u64, keys: &[UnlockKey], network: &Network) -> 
         Err(Error::Missing(_)) => Store::create(at(), &keyring, options()).unwrap(),
         store => store.unwrap(),
     };
-    let manager = Manager::start(id, config(), network.clone(), store, AUDIT).await.unwrap();
+    // Not `Manager::open`, because these tests decide when the maintenance runs.
+    let log = LogStore::new(store).unwrap();
+    let machine = StateMachine::start(&log, AUDIT).await.unwrap();
+    let replica = machine.replica().clone();
+    let raft = Raft::new(id, config(), network.clone(), log, machine).await.unwrap();
+    let manager = Manager::new(raft, replica, network.clone());
     network.join(id, manager.raft().clone());
     manager
 }
