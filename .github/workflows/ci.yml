@@ -50,7 +50,7 @@ jobs:
           - kernels
           - rustcrypto
           - docsrs
-          - openraft10 prost
+          - prost
           - features
           - msrv minimal semver targets
           - laptop
