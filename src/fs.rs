@@ -36,7 +36,7 @@ mod tests;
 mod whole_file;
 
 pub(crate) use cause::{is_bad_medium, is_exhausted, is_full, lacks_descriptor, lacks_means};
-pub(crate) use closing::{Closing, NeedsCaller, outlast};
+pub(crate) use closing::{Closing, outlast};
 pub(crate) use lenient::Lenient;
 pub use litter::is_litter;
 pub(crate) use position::Positioned;

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::io;
 use std::path::Path;
 
-use super::closing::{outlast, patience};
+use super::closing::{is_closing, outlast};
 use super::{File, Fs, Lock};
 use crate::error::{Error, Result};
 
@@ -77,7 +77,7 @@ impl At<'_, dyn Fs + '_> {
 
     /// Takes the lock, or fails with [`Error::Busy`]. It waits briefly for one that this process is closing.
     pub(crate) fn lock(self) -> Result<Box<dyn Lock>> {
-        outlast(|| patience(self.inner, self.path), || self.held(self.inner.try_lock(self.path)))
+        outlast(|| is_closing(self.inner, self.path), || self.held(self.inner.try_lock(self.path)))
     }
 
     /// Like [`At::lock`], with the kind of lock that etcd takes.
