@@ -4,7 +4,7 @@ use core::fmt::Write as _;
 
 use super::tags::{Tag, TagKey};
 use super::{Body, DIGEST, EARLIER_HEAD, Form, Manifest, RecordDigest, RecordKind, SegmentDigest};
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorCause, Result};
 use crate::key::valid_name;
 
 /// The maximum text size, in bytes: some 700,000 records.
@@ -26,7 +26,8 @@ impl Manifest {
         if text.len() > LIMIT {
             return Err(Error::corrupted("the manifest is too large"));
         }
-        let no_text = |_| Error::corrupted("the manifest is not UTF-8 text");
+        let no_text =
+            |_| Error::corrupted("the manifest is not UTF-8 text").because(ErrorCause::OtherFormat);
         let text = core::str::from_utf8(text).map_err(no_text)?;
         let Some(rest) = text.strip_prefix(form.head) else {
             if text.starts_with(EARLIER_HEAD) {
@@ -37,7 +38,7 @@ impl Manifest {
                 Some(version) if version.len() <= 20 => {
                     Error::unsupported("version of an integrity manifest", version)
                 }
-                _ => Error::corrupted("not an integrity manifest"),
+                _ => Error::corrupted("not an integrity manifest").because(ErrorCause::OtherFormat),
             });
         };
         let mut parsed = Self { body: Body { form, ..Body::default() }, tags: Vec::new() };
