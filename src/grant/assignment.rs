@@ -152,7 +152,7 @@ impl Assignment {
     }
 
     /// Encodes the assignment with its payloads in plaintext, for a transport that is confidential all the way to the
-    /// node. For other transports, use [`NodeCard::outbox`](crate::grant::NodeCard::outbox).
+    /// node. For other transports, use [`NodeCard::outbox_v2`](crate::grant::NodeCard::outbox_v2).
     #[must_use]
     pub fn encode(&self) -> SecretBytes {
         let payloads: usize = self.changes.iter().map(AssignmentChange::payload_len).sum();
