@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::OldStore;
 use super::new_store::NewStore;
-use crate::error::{Error, Misuse, Result};
+use crate::error::{Error, ErrorCause, Misuse, Result};
 use crate::fs::Fs;
 use crate::keyring::{Keyring, Location};
 use crate::seal::Era;
@@ -169,13 +169,14 @@ impl<'a> StoreUpgrade<'a> {
         let keys = EarlierKeys::of(keyring)?;
         let old = OldStore::open(self.location.clone(), &keys, name)?;
         let sequence = old.state().sequence;
+        if sequence < anchor.sequence {
+            return Err(
+                Error::rolled_back("log", sequence, anchor.sequence).because(ErrorCause::OlderLog)
+            );
+        }
         // The converted key file's own epoch has been raised since.
-        for (what, found, expected) in
-            [("log", sequence, anchor.sequence), ("old key file", keys.0.epoch, anchor.epoch)]
-        {
-            if found < expected {
-                return Err(Error::rolled_back(what, found, expected));
-            }
+        if keys.0.epoch < anchor.epoch {
+            return Err(Error::rolled_back("old key file", keys.0.epoch, anchor.epoch));
         }
         let write = |store, progress: &mut dyn FnMut(UpgradeProgress)| {
             let mut new = NewStore::new(store, &old, progress);

@@ -186,7 +186,7 @@ fn attachments_that_leave_no_room_for_the_old_deks_are_refused() {
 fn every_passphrase_is_converted_or_given_up() {
     let ((_temp, dir), key, [pin, mixed, wrong]) = (case("passphrases"), key(1), phrases());
     let left = refused(&with(&key).passphrase(&pin), &dir);
-    assert!(matches!(left, Error::Misuse(Misuse::State(_))));
+    assert!(matches!(left, Error::Misuse(Misuse::PassphraseLeft)));
     assert!(matches!(refused(&with(&key).passphrase(&wrong), &dir), Error::WrongKey));
     let alone = KeyFileUpgrade::new().passphrase(&pin).drop_other_passphrases();
     assert!(matches!(refused(&alone, &dir), Error::KeyRequired));

@@ -19,7 +19,7 @@ fn refused(fixture: &Fixture, change: ManagerChange<'_>) -> Error {
 #[track_caller]
 fn misuse(fixture: &Fixture, change: ManagerChange<'_>) {
     let error = refused(fixture, change);
-    assert!(matches!(error, Error::Misuse(Misuse::State(_))), "{error}");
+    assert!(matches!(error, Error::Misuse(_)), "{error}");
 }
 
 #[test]
