@@ -67,7 +67,11 @@ impl Running {
         with_key: bool,
     ) -> Result<(NodeInfo, Option<u64>)> {
         let (view, id) = (self.current().await?, NodeId::new(node)?);
-        let row = view.node(&id).ok_or("there is no such node: run `node ls` to list them")?;
+        let Some(row) = view.node(&id) else {
+            // An interrupted eviction may have removed the node, and is not finished before this.
+            self.await_authority().await?;
+            return Err("there is no such node: run `node ls` to list them".into());
+        };
         let place = Place::of(&row.labels);
         let raft_id = place.as_ref().and_then(|place| Some(place.manager.as_ref()?.0));
         if let Some(raft_id) = raft_id {
