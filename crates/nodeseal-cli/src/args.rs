@@ -66,7 +66,6 @@ pub(crate) enum Command {
     ///
     /// Unlike `docker swarm unlock`, this is not needed to use a locked store. Asks first if the key is typed at the
     /// prompt.
-    #[command(visible_alias = "unlock")]
     RemoveLock(cluster::Data),
     /// Rotates the key that seals the payloads in an embedded store.
     #[command(subcommand)]
@@ -223,12 +222,11 @@ pub(crate) enum Swarm {
         remove: bool,
     },
     /// Writes an integrity manifest of a stopped manager's directory, authenticated with the manager's keys.
-    #[command(alias = "attest")]
     Manifest {
         #[command(flatten)]
         state: State,
         /// The file to write, which must not exist. Keep it outside the state directory.
-        #[arg(long, alias = "attestation", value_name = "FILE")]
+        #[arg(long, value_name = "FILE")]
         to: PathBuf,
     },
     /// Compares a stopped manager's directory with its integrity manifest.
@@ -236,7 +234,7 @@ pub(crate) enum Swarm {
         #[command(flatten)]
         state: State,
         /// The file that `manifest` wrote.
-        #[arg(long, alias = "attestation", value_name = "FILE")]
+        #[arg(long, value_name = "FILE")]
         manifest: PathBuf,
         /// Also fails if records were added or segments removed. Pass this unless dockerd has run since: added records
         /// can undo earlier ones.

@@ -57,6 +57,11 @@ fn with_examples(mut command: Command, path: &str) -> Command {
     })
 }
 
+/// Returns `true` if the command is Docker's `unlock`. clap would suggest commands that change the keys.
+pub(crate) fn is_dockers_unlock(error: &clap::Error) -> bool {
+    error.get(ContextKind::InvalidSubcommand).is_some_and(|name| name.to_string() == "unlock")
+}
+
 /// Lists follow Docker's spelling, and reports have their own.
 pub(crate) fn tell_json_spelling(error: &clap::Error) {
     let option = error.get(ContextKind::InvalidArg).map(ToString::to_string);

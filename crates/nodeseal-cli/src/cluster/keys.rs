@@ -33,7 +33,7 @@ pub(super) fn lock(session: &mut Session, to: Target<'_>) -> Result<ExitCode> {
 
 /// Turns the lock off.
 pub(super) fn unlock(session: &mut Session, was_open: bool) -> Result<ExitCode> {
-    // A store that needed a key but has no locked record is left over from an interrupted `unlock`.
+    // A store that needed a key but has no locked record is left over from an interrupted `remove-lock`.
     if was_open && !has(session, LockRecord::is_locked) {
         return Err(KeyRefusal::NotLocked.into());
     }

@@ -219,7 +219,7 @@ impl Made {
     fn copy_for(&self, line: &str) -> PathBuf {
         let dir = self.copy();
         if line.starts_with("lock ") {
-            self.ok(&dir, "unlock", "");
+            self.ok(&dir, "remove-lock", "");
         } else if line.starts_with("unlock-key rotate --to") {
             self.ok(&dir, "unlock-key withdraw", "");
         } else if line.starts_with("unlock-method") && !line.contains(" add ") {

@@ -59,7 +59,7 @@ fn a_tpm_opens_the_store_for_every_kind_of_command() {
     assert_eq!(place.ok("unlock-method test"), "tpm");
     // A file that is named decides alone.
     assert_eq!(place.code(&format!("secret ls {KEY}")), 3);
-    for line in ["unlock", "recovery drop", "unlock-method rm tpm", "restore saved --verify"] {
+    for line in ["remove-lock", "recovery drop", "unlock-method rm tpm", "restore saved --verify"] {
         assert_eq!(place.code(line), 3, "{line}");
     }
     place.ok(&format!("restore saved --data-dir restored {KEY}"));

@@ -74,7 +74,7 @@ fn a_store_is_locked_its_key_changed_and_unlocked_again() {
     assert_eq!(data.fails(&["secret", "ls"], "").0, 3);
 
     data.use_key("second");
-    data.ok(&["unlock"]);
+    data.ok(&["remove-lock"]);
     let (code, said) = data.fails(&["secret", "ls"], "");
     assert!(code == 1 && said.contains("omit the unlock key"), "{said}");
     data.key = None;
@@ -109,7 +109,7 @@ fn after_a_leak_nothing_exposed_is_left() {
     assert_eq!(status["payload_keys"].as_array().unwrap().len(), 1, "{status}");
     assert!(data.ok(&["status"]).contains("protection   locked"));
 
-    data.ok(&["unlock"]);
+    data.ok(&["remove-lock"]);
     data.key = None;
     data.ok(&["lock", "--to", text(&data.file("again"))]);
     data.use_key("again");
@@ -136,10 +136,10 @@ fn the_next_command_finishes_a_change_of_keys() {
         Request::set_lock(record)
     });
     assert_eq!(data.status()["keys"]["protection"], "Unlocking");
-    data.ok(&["unlock"]);
+    data.ok(&["remove-lock"]);
     data.key = None;
     assert_eq!(data.status()["keys"]["protection"], "Clear");
-    let (code, said) = data.fails(&["unlock"], "");
+    let (code, said) = data.fails(&["remove-lock"], "");
     assert!(code == 1 && said.contains("not locked"), "{said}");
 }
 

@@ -14,7 +14,7 @@ const CHANGES: [&str; 15] = [
     "unlock-key rotate --to @/new-key",
     "unlock-key withdraw",
     "lock --to @/new-key",
-    "unlock",
+    "remove-lock",
     "recovery enroll @/new-card",
     "recovery drop",
     "payload-key rotate",

@@ -74,8 +74,8 @@ fn an_interrupted_unlock_can_be_repeated() {
     // Before and after the key file begins to follow the log.
     for fault in ["signal=KILL", "signal=KILL:when=3"] {
         let made = Made::new();
-        strace::run(&made.words(&made.path("base"), "unlock"), "", "fdatasync", Some(fault));
-        let output = made.on_base("unlock", "key");
+        strace::run(&made.words(&made.path("base"), "remove-lock"), "", "fdatasync", Some(fault));
+        let output = made.on_base("remove-lock", "key");
         let said = text(&output.stderr);
         assert!(output.status.success() && said.contains("recovery key was removed"), "{said}");
         assert!(made.on_base("secret ls", "").status.success());
@@ -91,7 +91,8 @@ fn a_failed_unlock_says_whether_the_store_is_locked() {
     for call in ["fsync", "fdatasync"] {
         for n in 1.. {
             let (dir, fault) = (made.copy(), format!("error=EIO:when={n}"));
-            let (output, trace) = strace::run(&made.words(&dir, "unlock"), "", call, Some(&fault));
+            let (output, trace) =
+                strace::run(&made.words(&dir, "remove-lock"), "", call, Some(&fault));
             if !strace::was_met(&output, &trace) {
                 break;
             }
@@ -118,8 +119,8 @@ fn a_plan_covers_the_keys_that_an_interrupted_change_left_in_use() {
     nodeseal_testkit::needs::program("strace");
     for (line, what) in [
         ("recovery drop", "recovery-key"),
-        ("unlock", "recovery-key"),
-        ("unlock", "unlock-key"),
+        ("remove-lock", "recovery-key"),
+        ("remove-lock", "unlock-key"),
         ("unlock-key confirm --new-key-file @/pending", "unlock-key"),
     ] {
         let (made, before) = (Made::new(), Time::now());
@@ -138,7 +139,7 @@ fn a_plan_covers_the_keys_that_an_interrupted_change_left_in_use() {
         assert!(text(&made.on_base(&act, "key").stderr).contains("--do cannot"), "{line}, {what}");
         made.ok(&base, "node add w9", "");
         check(match line {
-            "unlock" => "",
+            "remove-lock" => "",
             "recovery drop" => "key",
             _ => "pending",
         });
@@ -150,7 +151,7 @@ fn a_plan_covers_the_keys_that_an_interrupted_change_left_in_use() {
 fn a_plan_knows_that_a_backup_after_an_interrupted_unlock_is_not_locked() {
     nodeseal_testkit::needs::program("strace");
     let made = Made::new();
-    made.interrupt("unlock");
+    made.interrupt("remove-lock");
     assert!(text(&made.on_base("backup @/backup", "key").stderr).contains("NOT locked"));
     let at = Time::now();
     assert_eq!(made.plan("backup", at, "key")["secrets"]["password"], json!([1, 2]));
@@ -163,9 +164,9 @@ fn a_plan_knows_that_a_backup_after_an_interrupted_unlock_is_not_locked() {
 fn a_lock_that_the_key_file_never_had_ends_no_leak() {
     nodeseal_testkit::needs::program("strace");
     let (made, at) = (Made::new(), Time::now());
-    assert!(made.on_base("unlock", "key").status.success());
+    assert!(made.on_base("remove-lock", "key").status.success());
     made.interrupt("lock --to @/new-key");
-    for line in ["unlock", "secret create later -"] {
+    for line in ["remove-lock", "secret create later -"] {
         assert!(made.on_base(line, "").status.success(), "{line}");
     }
     for what in ["node", "unlock-key"] {

@@ -17,6 +17,22 @@ const CORRECTED: [(&str, &str); 3] = [
     ("out[0].secrets.db[1] = 3", "out[0].secrets.db[2] = 3"),
 ];
 
+/// JSON keys that repeated others, and are gone.
+const REMOVED: [&str; 8] = [
+    "attested",
+    "attested_to",
+    "entries_discarded",
+    "has_root_ca_certificate",
+    "locked_by",
+    "place",
+    "standing",
+    "verdict",
+];
+
+fn is_removed(fact: &str) -> bool {
+    fact.split(['.', ':']).any(|key| REMOVED.contains(&key))
+}
+
 fn corrected<'a>(command: &str, fact: &'a str) -> &'a str {
     let is_plan = command.starts_with("plan leak --what node --node w1");
     CORRECTED.iter().find(|(wrong, _)| is_plan && *wrong == fact).map_or(fact, |(_, right)| right)
@@ -61,12 +77,16 @@ pub(super) fn replay(unpacked: &Unpacked, name: &str) {
     assert!(lines.peek().is_some());
     while let Some(line) = lines.next() {
         let (expected, command) = line.split_once(' ').unwrap();
-        let output = unpacked.run(command);
+        let output = match command.strip_prefix("unlock ") {
+            Some(arguments) => unpacked.run(&format!("remove-lock {arguments}")),
+            None => unpacked.run(command),
+        };
         assert_eq!(code(&output).to_string(), expected, "{command}: {}", text(&output.stderr));
         let facts = facts(&output.stdout);
         let released = std::iter::from_fn(|| lines.next_if(|line| line.starts_with("  ")));
-        let gone: Vec<_> =
-            released.filter(|fact| !facts.contains(corrected(command, &fact[2..]))).collect();
+        let gone: Vec<_> = released
+            .filter(|fact| !is_removed(fact) && !facts.contains(corrected(command, &fact[2..])))
+            .collect();
         assert!(gone.is_empty(), "{command}: {gone:#?} not in {}", text(&output.stdout));
     }
 }

@@ -29,23 +29,34 @@ fn a_typed_key_removes_the_lock_only_after_a_yes() {
     let place = Place::locked();
     let key = place.read("key");
     for (line, answer) in [
-        ("unlock", "\n"),
-        ("unlock --unlock-key-file -", "no\n"),
+        ("remove-lock", "\n"),
+        ("remove-lock --unlock-key-file -", "no\n"),
         ("remove-lock", "\u{4}"),
-        ("unlock --unlock-key-file /dev/stdin", "no\n"),
+        ("remove-lock --unlock-key-file /dev/stdin", "no\n"),
     ] {
         assert_eq!(typed(&place, line, [&key, answer.as_bytes()]), 1, "{line}");
         assert_eq!(place.code("secret ls"), 3, "{line}");
     }
-    assert_eq!(typed(&place, "unlock", [&key, b"yes\n"]), 0);
+    assert_eq!(typed(&place, "remove-lock", [&key, b"yes\n"]), 0);
     place.ok("secret ls");
 }
 
 #[test]
 fn a_script_is_not_asked() {
-    for line in ["remove-lock --unlock-key-file key", "unlock --unlock-key-file - <key"] {
+    for line in ["remove-lock --unlock-key-file key", "remove-lock --unlock-key-file - <key"] {
         let place = Place::locked();
         place.ok(line);
         place.ok("secret ls");
     }
+}
+
+#[test]
+fn unlock_is_a_usage_error_and_changes_nothing() {
+    let place = Place::locked();
+    let before = nodeseal_testkit::tmpfs::files(&place.path("data"));
+    for line in ["unlock --unlock-key-file key", "unlock --unlock-key-file - <key", "unlock"] {
+        assert_eq!(place.code(line), 2, "{line}");
+        assert!(nodeseal_testkit::tmpfs::files(&place.path("data")) == before, "{line}");
+    }
+    assert_eq!(place.code("secret ls"), 3);
 }
