@@ -19,7 +19,10 @@ fn refused(fixture: &Fixture, change: ManagerChange<'_>) -> Error {
 #[track_caller]
 fn misuse(fixture: &Fixture, change: ManagerChange<'_>) {
     let error = refused(fixture, change);
-    assert!(matches!(error, Error::Misuse(_)), "{error}");
+    use Misuse::{ManagerNotLocked, OnlyManager, SameUnlockKey, State};
+    let is_state =
+        matches!(error, Error::Misuse(State(_) | ManagerNotLocked | OnlyManager | SameUnlockKey));
+    assert!(is_state, "{error}");
 }
 
 #[test]
