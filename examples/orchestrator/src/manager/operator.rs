@@ -99,7 +99,11 @@ impl Running {
                 // With no replicas, the leader starts no new tasks.
                 self.update(by, &service, Some(0), service.references.clone()).await?;
                 for task in self.manager.view().tasks_of(&service.id) {
-                    self.propose(by, Request::remove_task(task.id)).await?;
+                    let removed = self.propose(by, Request::remove_task(task.id.clone())).await;
+                    // The leader removes the same tasks.
+                    if removed.is_err() && self.current().await?.task(&task.id).is_some() {
+                        removed?;
+                    }
                 }
                 self.propose(by, Request::remove_service(service.id)).await?;
             }
