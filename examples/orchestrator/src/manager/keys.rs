@@ -79,7 +79,10 @@ impl Running {
                 return Err("a manager cannot remove itself: ask another one".into());
             }
             if with_key != is_locked(&view) {
-                return Err("pass --new-unlock-key if, and only if, the cluster is locked".into());
+                return Err(match with_key {
+                    true => "the cluster is not locked: omit --new-unlock-key".into(),
+                    false => "the cluster is locked: pass --new-unlock-key".into(),
+                });
             }
             self.check_majority(raft_id).await?;
         } else if with_key {
