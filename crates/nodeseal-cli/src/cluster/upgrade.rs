@@ -100,6 +100,9 @@ pub(super) fn run(command: &Upgrade) -> Result<ExitCode> {
             event.detail = Some(error.to_string());
             // It reports its own failure.
             let _ = files.attempts().record(&event);
+            if !phrases.is_empty() {
+                tell!("the unlock key and each passphrase must open the key file: omit a passphrase that does not");
+            }
         }
     })?;
     let report = Report::of(&upgraded, command.dry_run);
