@@ -9,7 +9,7 @@ use nodeseal::store::Options;
 use nodeseal::{Keyring, Reason, Store};
 use nodeseal_testkit::sample::extent;
 
-use crate::small_disk::log::{Node, append, holds, id, payload};
+use crate::small_disk::log::{Node, holds, id, payload};
 
 const DIR: &str = "NODESEAL_DESCRIPTORS_DIR";
 
@@ -90,6 +90,8 @@ fn a_passing_lack_of_descriptors_poisons_nothing() {
     use nodeseal::audit::{Action, Event, Sink};
     use nodeseal::audit_file::{AuditKey, FileSink};
     use nodeseal::time::Time;
+
+    use crate::small_disk::log::append;
 
     let Some(dir) = std::env::var_os(DIR) else {
         return drop(in_child("a_passing_lack_of_descriptors_poisons_nothing"));
