@@ -122,12 +122,12 @@ fn a_withdrawal_from_a_full_directory_is_not_undone_by_an_older_copy() {
 /// Without space to re-seal the log, the lock stays on although the log says that it is off.
 #[test]
 #[ignore = "needs a user namespace"]
-fn an_unlock_that_leaves_the_store_locked_says_so_and_can_be_repeated() {
-    const SCRIPT: &str = "$N unlock --unlock-key-file key && exit
+fn a_removal_that_leaves_the_store_locked_says_so_and_can_be_repeated() {
+    const SCRIPT: &str = "$N remove-lock --unlock-key-file key && exit
         $N secret ls 2> /dev/null; [ $? = 3 ] || exit 0
         echo locked
         rm /mnt/fill
-        $N unlock --unlock-key-file key && $N secret ls";
+        $N remove-lock --unlock-key-file key && $N secret ls";
     let data = Data::locked();
     data.ok_with(&["secret", "create", "password", "-"], PAYLOAD);
     let mut locked = 0;
@@ -138,5 +138,5 @@ fn an_unlock_that_leaves_the_store_locked_says_so_and_can_be_repeated() {
         assert_eq!(out(&output).contains("password"), is_locked, "{free_kib} KiB: {output:?}");
         locked += usize::from(is_locked);
     }
-    assert!(locked > 0, "every unlock had enough space");
+    assert!(locked > 0, "every removal had enough space");
 }
