@@ -19,6 +19,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 mod at;
+#[cfg(target_os = "linux")]
+mod cache;
 mod cause;
 mod closing;
 mod lenient;
@@ -421,6 +423,17 @@ pub trait File: fmt::Debug + Send + Sync {
     /// Fails like [`sync`](Self::sync).
     fn sync_data(&self) -> io::Result<()> {
         self.sync()
+    }
+
+    /// Drops what the system has cached of a synced file, so that reads show what the disk holds. After a failed sync,
+    /// the two may differ. A file that wraps another should forward this method: without it, a store does not open on a
+    /// disk that is too full to overwrite a block.
+    ///
+    /// # Errors
+    ///
+    /// Fails with `Unsupported` by default, and outside Linux. Otherwise returns any I/O error.
+    fn drop_cache(&self) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     /// Copies the owner of `other` to this file, and also the mode if `other` is a file. This lets

@@ -1,8 +1,8 @@
 //! Making the lines after the end mark durable when an audit file opens.
 //!
 //! A sync after a failed one proves nothing, and on ext4 neither does rewriting a block whose first write failed. The
-//! file is therefore replaced by a copy, and rewritten in place only if the disk is full. As in a store, that fallback
-//! does not make up for an earlier failed sync.
+//! file is therefore replaced by a copy, and rewritten in place only if the disk is full. As in a store, it is then
+//! read back from the disk.
 
 use std::path::Path;
 
@@ -12,13 +12,13 @@ use crate::error::{Error, Result};
 use crate::fs::{self, File, Fs};
 use crate::length::wide;
 
-/// Returns the file, durable and without an unfinished write.
+/// Returns the file, durable and without an unfinished write, or `None` if the disk lacks lines that were found.
 pub(super) fn settle(
     fs: &dyn Fs,
     path: &Path,
     marked: &AuditAnchor,
     found: &Found,
-) -> Result<Box<dyn File>> {
+) -> Result<Option<Box<dyn File>>> {
     let Found { tail, behind, .. } = found;
     let (file, from) = (fs.at(path).open_write()?, tail.len - wide(behind.len()));
     if !behind.is_empty() {
@@ -29,7 +29,7 @@ pub(super) fn settle(
         }
         text.extend_from_slice(behind);
         match fs::try_replace(fs, path, &text) {
-            Ok(()) => return fs.at(path).open_write(),
+            Ok(()) => return fs.at(path).open_write().map(Some),
             // The name of a new file may not be durable, and only a copy settles that.
             Err(fs::Unreplaced::Kept(_)) if marked.file == tail.at.file => {}
             Err(fs::Unreplaced::Kept(error) | fs::Unreplaced::Unknown(error)) => return Err(error),
@@ -40,5 +40,8 @@ pub(super) fn settle(
     }
     file.at(path).write_all_at(behind, from)?;
     file.at(path).sync()?;
-    Ok(file)
+    let is_lost = !behind.is_empty()
+        && file.at(path).drop_cache()?
+        && !fs::read(fs, path, usize::MAX)?.ends_with(behind);
+    Ok((!is_lost).then_some(file))
 }

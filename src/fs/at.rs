@@ -104,6 +104,14 @@ impl At<'_, dyn File + '_> {
         self.context("sync", self.inner.sync())
     }
 
+    /// Returns `false` if the file cannot drop its cache.
+    pub(crate) fn drop_cache(self) -> Result<bool> {
+        match self.inner.drop_cache() {
+            Err(e) if e.kind() == io::ErrorKind::Unsupported => Ok(false),
+            dropped => self.context("read", dropped.map(|()| true)),
+        }
+    }
+
     pub(crate) fn sync_data(self) -> Result<()> {
         self.context("sync", self.inner.sync_data())
     }

@@ -299,6 +299,11 @@ impl File for RealFile {
         Ok(())
     }
 
+    #[cfg(target_os = "linux")]
+    fn drop_cache(&self) -> io::Result<()> {
+        super::cache::drop_pages(&self.0)
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         self.0.sync_data()
     }

@@ -50,7 +50,8 @@ use names::NameChange;
 ///
 /// A write that fails or is interrupted by a power cut may be partial. After a failed sync, the
 /// affected data may or may not be lost, and as on Linux a later successful sync does not change
-/// that. Any other failed operation has no effect.
+/// that. Nor does rewriting it, if it had made the file longer. [`File::drop_cache`] loses it. Any
+/// other failed operation has no effect.
 ///
 /// # Security
 ///

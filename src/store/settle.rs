@@ -4,8 +4,9 @@
 //! second one proves nothing. The segment is therefore copied, and the copy takes its name.
 //!
 //! If there is no space for a copy, every byte is rewritten in place and the file is renamed away
-//! and back. This is only a fallback: after a failed write to a new block, ext4 still treats the
-//! block as unwritten, so data rewritten there reads as zeros after the next mount.
+//! and back. That may not reach the disk: a copy-on-write file system lacks the space, and ext4 may
+//! still treat a block whose first write failed as unwritten. So the segment is then read back
+//! from the disk. What is missing there was never acknowledged, and the log is replayed without it.
 //!
 //! Earlier segments were durable before the last one was started. Those that a rotation replaced
 //! are not relied on until they are replaced again.
@@ -13,6 +14,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::file_hash::hash_file;
 use super::names;
 use super::read::read_exact;
 use super::replay::Found;
@@ -27,7 +29,14 @@ const BLOCK: u64 = 1 << 20;
 
 /// Settles the last segment, and returns it to be appended to. With `keep`, what is behind the log's
 /// end is copied to `<segment>.broken` before it is overwritten.
-pub(super) fn settle(fs: &dyn Fs, dir: &Path, found: &mut Found, keep: bool) -> Result<Appender> {
+///
+/// Returns `None` if the disk holds other bytes than were replayed. The next replay reads the disk's.
+pub(super) fn settle(
+    fs: &dyn Fs,
+    dir: &Path,
+    found: &mut Found,
+    keep: bool,
+) -> Result<Option<Appender>> {
     let gone = || Error::corrupted("no segment").in_file(dir);
     let path = found.last_path().ok_or_else(gone)?;
     let file: Arc<dyn File> = fs.at(&path).open_write()?.into();
@@ -43,22 +52,31 @@ pub(super) fn settle(fs: &dyn Fs, dir: &Path, found: &mut Found, keep: bool) -> 
         }
         let mut out = Appender::new(copy, path, (found.end, found.end), found.chain);
         out.restore_reserve();
-        return Ok(out);
+        return Ok(Some(out));
     }
-    match write_again(&*file, &path, found, len) {
-        // Such a disk takes nothing new, but what there is can still be read.
-        Err(Error::Io { source, .. }) if fs::is_full(&source) => {}
-        written => written?,
-    }
+    let rewritten = match write_again(&*file, &path, found, len) {
+        Err(error) if !matches!(&error, Error::Io { source, .. } if fs::is_full(source)) => {
+            return Err(error);
+        }
+        rewritten => rewritten,
+    };
+    // Before the check, so that the hash is not of pages that were evicted after it.
+    let cached = hash_file(fs, &path, None)?;
     is_as_replayed(&*file, &path, found)?;
     file.at(&path).sync()?;
+    if !file.at(&path).drop_cache()? {
+        // Nothing shows what the disk holds.
+        rewritten?;
+    } else if hash_file(fs, &path, None)? != cached {
+        return Ok(None);
+    }
     let path = name_again(fs, path)?;
     fs.at(dir).sync_dir()?;
     if let Some(segment) = found.index.segments.get_mut(&found.last) {
         segment.path.clone_from(&path);
     }
     let allocated = len.max(found.end);
-    Ok(Appender::new(file, path, (found.end, allocated), found.chain))
+    Ok(Some(Appender::new(file, path, (found.end, allocated), found.chain)))
 }
 
 /// Copies each re-sealed segment whose rename is not known to be durable, because a power cut could

@@ -97,6 +97,9 @@ impl File for HookedFile {
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.file.set_len(len)
     }
+    fn drop_cache(&self) -> io::Result<()> {
+        self.file.drop_cache()
+    }
     fn sync(&self) -> io::Result<()> {
         (self.before)(Operation::Sync);
         self.file.sync()

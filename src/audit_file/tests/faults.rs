@@ -94,6 +94,28 @@ fn a_line_whose_sync_failed_is_moved_to_a_new_file() {
     assert_eq!(stored(&disk.after_power_cut(Loss::Dropped, 0)), [1, 2, 3].into());
 }
 
+#[test]
+fn nothing_is_recorded_behind_a_failed_sync_on_a_full_disk() {
+    let base = with_lines(2);
+    let sink = open(&base).unwrap();
+    base.fail_at(1, std::io::ErrorKind::Other);
+    sink.record_all(&Vec::from_iter((3..20).map(event))).unwrap_err();
+    drop(sink);
+    let mut in_place = 0;
+    for n in 0..40 {
+        let disk = base.after_kill();
+        let file = disk.id_of(&log()).unwrap();
+        disk.fail_at(n, std::io::ErrorKind::StorageFull);
+        let Ok(sink) = open(&disk) else { continue };
+        if sink.record(&event(50)).is_ok() {
+            in_place += u32::from(disk.id_of(&log()).is_ok_and(|now| now == file));
+            let (up, what) = (disk.after_power_cut(Loss::Dropped, 0), format!("full at {n}"));
+            check_next(&up, &[1, 2, 50].into(), &what).expect(&what);
+        }
+    }
+    assert_ne!(in_place, 0);
+}
+
 /// Returns a disk with `marked` lines, and one more that the end mark does not cover.
 fn with_unmarked_line(marked: u64) -> SimFs {
     let (disk, mark) = (with_lines(marked), end_mark::path(&log()));

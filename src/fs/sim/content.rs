@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::journal::Journaled;
+use super::journal::{Journal, Journaled};
 use crate::length::wide;
 
 /// The size of an atomic disk write, in bytes.
@@ -60,6 +60,34 @@ impl Content {
             bytes[kept..].fill(0);
         }
         self.len = len;
+    }
+}
+
+impl Journal<Content> {
+    /// Writes `bytes`. As on some kernels with ext4, no sync saves a sector whose first write has failed.
+    pub(super) fn write(&mut self, mut offset: u64, mut bytes: &[u8]) {
+        if self.orphaned().next().is_none() {
+            return self.make(Write::Bytes { offset, bytes: bytes.to_vec() });
+        }
+        while !bytes.is_empty() {
+            let (sector, start) = place(offset);
+            let (piece, rest) = bytes.split_at(bytes.len().min(SECTOR - start));
+            let change = Write::Bytes { offset, bytes: piece.to_vec() };
+            let is_new = sector >= self.base().len.div_ceil(SECTOR_U64);
+            if is_new && self.orphaned().any(|failed| failed.has(sector)) {
+                self.make_orphaned(change);
+            } else {
+                self.make(change);
+            }
+            (offset, bytes) = (offset + wide(piece.len()), rest);
+        }
+    }
+}
+
+impl Write {
+    fn has(&self, sector: u64) -> bool {
+        let Self::Bytes { offset, bytes } = self else { return false };
+        (offset / SECTOR_U64..(offset + wide(bytes.len())).div_ceil(SECTOR_U64)).contains(&sector)
     }
 }
 

@@ -5,6 +5,7 @@ use std::io;
 
 use super::content::Write;
 use super::disk::Disk;
+use super::journal::Journal;
 use super::names::Inode;
 use super::{File, FileId, Lock, SimFs};
 use crate::length::wide;
@@ -31,7 +32,7 @@ impl SimFile {
     fn write(&self, disk: &mut Disk, buf: &[u8], offset: u64) -> io::Result<()> {
         // As on a real system, writing nothing does not grow the file.
         if !buf.is_empty() {
-            disk.file_mut(self.inode)?.make(Write::Bytes { offset, bytes: buf.to_vec() });
+            disk.file_mut(self.inode)?.write(offset, buf);
         }
         Ok(())
     }
@@ -72,6 +73,10 @@ impl File for SimFile {
             disk.file_mut(self.inode)?.make(Write::Len(len));
             Ok(())
         })
+    }
+
+    fn drop_cache(&self) -> io::Result<()> {
+        self.fs.operation(|disk| disk.file_mut(self.inode).map(Journal::drop_orphaned))
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -58,6 +58,32 @@ impl<S: Journaled> Journal<S> {
         self.compact();
     }
 
+    /// Makes a change that no sync makes durable.
+    pub(super) fn make_orphaned(&mut self, change: S::Change) {
+        self.live.apply(&change, &mut || true);
+        self.log.push((change, Mark::Orphaned));
+    }
+
+    /// Returns the changes that a failed sync has given up.
+    pub(super) fn orphaned(&self) -> impl Iterator<Item = &S::Change> {
+        self.log.iter().filter(|(_, mark)| *mark == Mark::Orphaned).map(|(change, _)| change)
+    }
+
+    /// Returns the durable state before the first change that is not durable.
+    pub(super) const fn base(&self) -> &S {
+        &self.base
+    }
+
+    /// Forgets the changes that a failed sync has given up.
+    pub(super) fn drop_orphaned(&mut self) {
+        self.log.retain(|(_, mark)| *mark != Mark::Orphaned);
+        self.compact();
+        self.live = self.base.clone();
+        for (change, _) in &self.log {
+            self.live.apply(change, &mut || true);
+        }
+    }
+
     pub(super) fn sync(&mut self) {
         for (_, mark) in &mut self.log {
             if *mark == Mark::Dirty {

@@ -163,7 +163,18 @@ fn after_a_failed_sync_a_later_one_does_not_help() {
     assert_eq!(after(&disk, Loss::Dropped, 0), b"");
     assert_eq!(after(&disk, Loss::Kept, 0), b"first");
     assert!(outcomes(&disk, Loss::Torn).contains(b"first".as_slice()));
-    // New writes become durable with the next sync, and earlier ones do not undo them.
+    // Nor does rewriting a new sector, until the cache is dropped.
+    file.write_all_at(b"again", 0).unwrap();
+    file.sync().unwrap();
+    assert_eq!(after(&disk, Loss::Dropped, 0), b"");
+    file.drop_cache().unwrap();
+    assert_eq!(disk.read_file(Path::new(A)).unwrap(), b"");
+    file.write_all_at(b"saved", 0).unwrap();
+    file.sync().unwrap();
+    file.write_all_at(b"fails", 0).unwrap();
+    disk.fail_at(0, io::ErrorKind::Other);
+    file.sync().unwrap_err();
+    // In an old sector, new writes become durable with the next sync, and earlier ones do not undo them.
     file.write_all_at(b"later", 0).unwrap();
     file.sync().unwrap();
     for loss in Loss::ALL {

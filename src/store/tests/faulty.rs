@@ -199,6 +199,10 @@ impl File for FaultyFile {
         self.reach(len)?;
         self.file.set_len(len)
     }
+    fn drop_cache(&self) -> io::Result<()> {
+        self.ask("drop_cache")?;
+        self.file.drop_cache()
+    }
     fn sync(&self) -> io::Result<()> {
         self.ask("sync")?;
         self.file.sync()

@@ -39,13 +39,73 @@ fn torn(acknowledged: bool) -> (SimFs, PathBuf, usize) {
 #[test]
 fn what_a_failed_sync_left_is_durable_once_it_is_opened_without_space() {
     let (disk, _keyring, store) = fresh();
-    let pending = store.write(entries(1..=3, 1)).unwrap();
+    store.apply(entries(1..=1, 1)).unwrap();
+    let pending = store.write(entries(2..=3, 1)).unwrap();
     disk.fail_at(0, BROKEN);
     pending.wait().unwrap_err();
     let fs = cramped(&disk, None);
     assert_eq!(all(&fs.open(options()).unwrap()).unwrap(), ids(1..=3, 1));
     let (_keyring, store) = reopen(&fs.disk.after_power_cut(Loss::Dropped, 0)).unwrap();
     assert_eq!(all(&store).unwrap(), ids(1..=3, 1));
+}
+
+/// Returns a disk on which entry 2 has `len` bytes, and is only in the cache because its sync failed.
+fn after_failed_sync(len: usize) -> SimFs {
+    let (disk, _keyring, store) = fresh();
+    store.apply(entries(1..=1, 1)).unwrap();
+    let mut change = Change::new();
+    let id = LogId::new(2, Era::term(1));
+    change.push(id, |out| out.extend_from_slice(&vec![7; len])).unwrap();
+    let pending = store.write(change).unwrap();
+    disk.fail_at(0, BROKEN);
+    pending.wait().unwrap_err();
+    disk
+}
+
+/// Frees the disk, appends, and checks that no power cut takes what was acknowledged.
+fn assert_keeps_appends(fs: &Faulty, store: &Store) {
+    fs.rule(|_, _| None);
+    let next = store.state().last.index + 1;
+    store.apply(entries(next..=next + 1, 1)).unwrap();
+    for (loss, disk) in fs.disk.power_cuts(0..8) {
+        let (_keyring, store) = reopen(&disk).expect(&loss);
+        assert_eq!(store.state().last.index, next + 1, "{loss}");
+        assert!((1..=next + 1).all(|index| store.entry(index).unwrap().is_some()), "{loss}");
+    }
+}
+
+/// A copy-on-write file system needs space to overwrite a block.
+#[test]
+fn nothing_is_acknowledged_behind_a_failed_sync_that_cannot_be_rewritten() {
+    for len in [100, 300_000] {
+        let fs = cramped(&after_failed_sync(len), Some(("write", ".wal", FULL)));
+        assert_keeps_appends(&fs, &fs.open(options()).unwrap());
+    }
+}
+
+/// The large entry makes the segment longer, so its rewriting succeeds and saves nothing.
+#[test]
+fn nothing_is_acknowledged_behind_a_new_block_whose_first_write_failed() {
+    let fs = cramped(&after_failed_sync(300_000), None);
+    assert_keeps_appends(&fs, &fs.open(options()).unwrap());
+}
+
+#[test]
+fn a_segment_that_cannot_be_read_back_opens_only_if_it_is_rewritten() {
+    for is_rewritten in [false, true] {
+        let fs = Faulty::new(&after_failed_sync(100).after_kill());
+        fs.rule(move |op, path| match op {
+            "drop_cache" => Some(io::ErrorKind::Unsupported),
+            "create" if path.ends_with("store.settle.tmp") => Some(FULL),
+            "write" if path.ends_with(".wal") && !is_rewritten => Some(FULL),
+            _ => None,
+        });
+        if !is_rewritten {
+            assert_eq!(io_kind(fs.open(options())), Some(FULL));
+            fs.rule(|_, _| None);
+        }
+        assert_keeps_appends(&fs, &fs.open(options()).unwrap());
+    }
 }
 
 #[test]

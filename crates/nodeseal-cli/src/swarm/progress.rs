@@ -262,6 +262,10 @@ impl File for MeteredFile {
         self.file.copy_owner_from(other)
     }
 
+    fn drop_cache(&self) -> io::Result<()> {
+        self.file.drop_cache()
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         self.file.sync_data()
     }
