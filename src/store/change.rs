@@ -178,6 +178,20 @@ impl Change {
         Ok(Some(behind))
     }
 
+    /// Returns a copy of a change that purges, and adds no entries.
+    pub(super) fn copy_of_purge(&self) -> Option<Self> {
+        let meta = |(name, value): &(String, Option<SecretBytes>)| {
+            (name.clone(), value.as_ref().map(|it| it.expose().into()))
+        };
+        (self.entries.is_empty() && self.purge.or(self.restart).is_some()).then(|| Self {
+            buffer: SecretBytes::new(),
+            entries: Vec::new(),
+            vote: self.vote.clone(),
+            meta: self.meta.iter().map(meta).collect(),
+            ..*self
+        })
+    }
+
     /// Returns the size of the entries in bytes.
     pub(super) const fn len(&self) -> usize {
         self.buffer.len()
@@ -253,8 +267,7 @@ impl Change {
 
     /// Lets the metadata use the 16 KiB that the store reserves for a full disk, unless the change has entries.
     ///
-    /// Use it only for rare changes that a purge or a repair depends on. Votes and purges fail once the reserve is
-    /// used up.
+    /// Use it only for rare changes that a purge or a repair depends on. Votes fail once the reserve is used up.
     pub const fn urgent(&mut self) -> &mut Self {
         self.is_urgent = true;
         self

@@ -1,16 +1,19 @@
-//! The reserve: a file of zeros whose space lets a leak be declared on a full disk.
+//! The reserve: a file of zeros whose space lets a full disk declare a leak, purge the log and open the store.
 //!
 //! A declaration needs free blocks for a new segment and a new key file. Nothing reads the reserve, and no call fails
 //! for its sake.
 
 use std::io::ErrorKind;
+use std::path::Path;
 use std::sync::{MutexGuard, PoisonError};
 
 use super::{Inner, names};
 use crate::error::{Error, Result};
+use crate::fs::{Fs, is_full};
 
 /// The bytes that a leak needs besides the next segment: for its entry, its audit events, and the key file twice.
-const BESIDES: u64 = 80 << 10;
+/// XFS also creates no file unless about 256 KiB are free.
+const BESIDES: u64 = 336 << 10;
 /// The file grows by this many bytes, so that it does not follow every change of the metadata.
 const STEP: u64 = 32 << 10;
 
@@ -48,12 +51,26 @@ impl Inner {
     pub(super) fn free_reserve(&self, bytes: u64) -> bool {
         let mut reserved = self.reserved();
         *reserved = 0;
-        let freed = self.fs.open_write(&self.dir.join(names::RESERVE)).and_then(|file| {
-            let len = file.len()?;
-            file.set_len(len.saturating_sub(bytes)).map(|()| len > 0)
-        });
-        freed.unwrap_or(false)
+        free(&*self.fs, &self.dir, bytes)
     }
+
+    /// Returns `true` if `error` is for lack of space, and the reserve has given some.
+    pub(super) fn yields_to(&self, error: &Error) -> bool {
+        lacks_space(error) && self.free_reserve(u64::MAX)
+    }
+}
+
+pub(super) fn lacks_space(error: &Error) -> bool {
+    matches!(error, Error::Io { source, .. } if is_full(source))
+}
+
+/// Like [`Inner::free_reserve`], while the store opens.
+pub(super) fn free(fs: &dyn Fs, dir: &Path, bytes: u64) -> bool {
+    let freed = fs.open_write(&dir.join(names::RESERVE)).and_then(|file| {
+        let len = file.len()?;
+        file.set_len(len.saturating_sub(bytes)).map(|()| len > 0)
+    });
+    freed.unwrap_or(false)
 }
 
 #[cfg(feature = "cluster")]

@@ -18,6 +18,7 @@ use super::file_hash::hash_file;
 use super::names;
 use super::read::read_exact;
 use super::replay::Found;
+use super::reserve::lacks_space;
 use crate::error::{Error, Result};
 use crate::fs::{self, File, Fs};
 use crate::length::wide;
@@ -55,7 +56,7 @@ pub(super) fn settle(
         return Ok(Some(out));
     }
     let rewritten = match write_again(&*file, &path, found, len) {
-        Err(error) if !matches!(&error, Error::Io { source, .. } if fs::is_full(source)) => {
+        Err(error) if !lacks_space(&error) => {
             return Err(error);
         }
         rewritten => rewritten,
@@ -132,8 +133,7 @@ fn copy(
         Err(error) => {
             // Free the space in case the disk is full.
             let _ = fs.remove(&temp);
-            let full = matches!(&error, Error::Io { source, .. } if fs::is_full(source));
-            return if full { Ok(None) } else { Err(error) };
+            return if lacks_space(&error) { Ok(None) } else { Err(error) };
         }
     };
     // A rename, because a power cut could keep the removal of an interim name and lose the new one.

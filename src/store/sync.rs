@@ -5,6 +5,7 @@
 //! sync holds [`Inner::names`], and each first checks for an earlier failure.
 
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Instant;
 
@@ -81,9 +82,13 @@ impl Inner {
     /// Makes everything up to `sequence` durable, and anything else already written.
     pub(super) fn sync(&self, sequence: u64) -> Result<()> {
         let freed = self.sync_up_to(sequence, true)?;
+        let has_room = self.has_grown.swap(false, Ordering::Relaxed) || !freed.segments.is_empty();
         // The change is durable. What could not be removed is removed at the next open.
         if let Err(error) = self.remove(freed) {
             self.stats.failed(&error);
+        }
+        if has_room {
+            self.fill_reserve();
         }
         Ok(())
     }
@@ -175,7 +180,10 @@ impl Inner {
         if listed.is_empty() {
             return Ok(unlisted);
         }
-        match self.write_table(writer, &parts) {
+        let written = self.write_table(writer, &parts).or_else(|error| {
+            if self.yields_to(&error) { self.write_table(writer, &parts) } else { Err(error) }
+        });
+        match written {
             Err(Error::Io { source, .. }) if fs::is_full(&source) => self.intact()?,
             written => {
                 written?;

@@ -2,7 +2,7 @@
 //! shared fsync.
 
 use core::cmp::Ordering;
-use std::sync::Arc;
+use std::sync::{Arc, atomic};
 
 use super::accept::Accepted;
 use super::change::{Change, MAX_META};
@@ -21,6 +21,7 @@ use crate::secret::SecretBytes;
 use crate::wal::{Appender, Frames, Unwritten, Use};
 
 /// A snapshot that is being installed.
+#[derive(Clone)]
 pub(super) struct Installed {
     pub(super) id: StreamId,
     pub(super) at: LogId,
@@ -75,8 +76,8 @@ impl Store {
     ///
     /// Fails with [`Misuse`] if the change is invalid for this log or the store is read-only, and
     /// with [`Error::Io`] of kind [`StorageFull`](std::io::ErrorKind::StorageFull) if the disk is
-    /// full. In both cases nothing changes and the store remains usable. Purges, truncations and
-    /// votes may still succeed on a full disk.
+    /// full. In both cases nothing changes and the store remains usable. Purges, and some truncations
+    /// and votes, still succeed on a full disk.
     ///
     /// The first change after [`Keyring::set_anchor`](crate::Keyring::set_anchor) may write the key file, and fail with
     /// [`Error::Unanchored`] or for lack of space. Nothing changes then either, and the next one tries again.
@@ -106,7 +107,14 @@ impl Store {
 impl Inner {
     pub(super) fn write(&self, change: Change, snapshot: Option<Installed>) -> Result<u64> {
         self.stamp_if_due();
-        self.write_alone(change, snapshot)
+        let again = change.copy_of_purge().map(|purge| (purge, snapshot.clone()));
+        match (self.write_alone(change, snapshot), again) {
+            // Only a purge can make space, so it may take the reserve.
+            (Err(error), Some((purge, snapshot))) if self.yields_to(&error) => {
+                self.write_alone(purge, snapshot)
+            }
+            (written, _) => written,
+        }
     }
 
     pub(super) fn write_alone(&self, change: Change, snapshot: Option<Installed>) -> Result<u64> {
@@ -213,7 +221,11 @@ impl Inner {
         }
         let header = snapshot.map(|installed| self.with_hash(installed)).transpose()?;
         let sealed = self.seal(writer, after, &mut change, (state, extra, meta, header), parts)?;
+        let allocated = writer.out.allocated();
         self.append(&mut writer.out, &sealed.frames, use_of_room)?;
+        if use_of_room == Use::Entries && writer.out.allocated() > allocated {
+            self.has_grown.store(true, atomic::Ordering::Relaxed);
+        }
         if writer.out.end() >= self.segment_size / 2 {
             self.want_next();
         }

@@ -82,6 +82,11 @@ impl Appender {
         self.end
     }
 
+    /// Returns the length of the file.
+    pub(crate) const fn allocated(&self) -> u64 {
+        self.allocated
+    }
+
     pub(crate) const fn chain(&self) -> u32 {
         self.chain
     }
