@@ -66,15 +66,14 @@ impl Content {
 impl Journal<Content> {
     /// Writes `bytes`. As on some kernels with ext4, no sync saves a sector whose first write has failed.
     pub(super) fn write(&mut self, mut offset: u64, mut bytes: &[u8]) {
-        if self.orphaned().next().is_none() {
+        if self.since_failure().next().is_none() {
             return self.make(Write::Bytes { offset, bytes: bytes.to_vec() });
         }
         while !bytes.is_empty() {
             let (sector, start) = place(offset);
             let (piece, rest) = bytes.split_at(bytes.len().min(SECTOR - start));
             let change = Write::Bytes { offset, bytes: piece.to_vec() };
-            let is_new = sector >= self.base().len.div_ceil(SECTOR_U64);
-            if is_new && self.orphaned().any(|failed| failed.has(sector)) {
+            if self.is_unwritten(sector) {
                 self.make_orphaned(change);
             } else {
                 self.make(change);
@@ -82,12 +81,18 @@ impl Journal<Content> {
             (offset, bytes) = (offset + wide(piece.len()), rest);
         }
     }
-}
 
-impl Write {
-    fn has(&self, sector: u64) -> bool {
-        let Self::Bytes { offset, bytes } = self else { return false };
-        (offset / SECTOR_U64..(offset + wide(bytes.len())).div_ceil(SECTOR_U64)).contains(&sector)
+    /// Returns `true` if the first write of `sector` has failed, and no truncation has freed it since.
+    fn is_unwritten(&self, sector: u64) -> bool {
+        let start = sector * SECTOR_U64;
+        let after = |has_failed, (change, is_orphaned): (&Write, bool)| match change {
+            Write::Len(len) => has_failed && *len > start,
+            Write::Bytes { offset, bytes } => {
+                let is_touched = *offset < start + SECTOR_U64 && offset + wide(bytes.len()) > start;
+                has_failed || is_orphaned && is_touched
+            }
+        };
+        start >= self.base().len && self.since_failure().fold(false, after)
     }
 }
 

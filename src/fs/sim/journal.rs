@@ -64,9 +64,10 @@ impl<S: Journaled> Journal<S> {
         self.log.push((change, Mark::Orphaned));
     }
 
-    /// Returns the changes that a failed sync has given up.
-    pub(super) fn orphaned(&self) -> impl Iterator<Item = &S::Change> {
-        self.log.iter().filter(|(_, mark)| *mark == Mark::Orphaned).map(|(change, _)| change)
+    /// Returns the changes from the first one on that a failed sync has given up, each with `true` if it was given up.
+    pub(super) fn since_failure(&self) -> impl Iterator<Item = (&S::Change, bool)> {
+        let marked = self.log.iter().map(|(change, mark)| (change, *mark == Mark::Orphaned));
+        marked.skip_while(|(_, is_orphaned)| !is_orphaned)
     }
 
     /// Returns the durable state before the first change that is not durable.
