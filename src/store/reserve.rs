@@ -56,7 +56,7 @@ impl Inner {
 
     /// Returns `true` if `error` is for lack of space, and the reserve has given some.
     pub(super) fn yields_to(&self, error: &Error) -> bool {
-        lacks_space(error) && self.free_reserve(u64::MAX)
+        lacks_space(error) && self.intact().is_ok() && self.free_reserve(u64::MAX)
     }
 }
 

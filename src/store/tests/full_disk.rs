@@ -117,10 +117,20 @@ fn a_purge_succeeds_without_space_to_unlist_its_segments() {
         let (fs, _keyring, store) = with_full_segment();
         store.apply(entries(13..=13, 1)).unwrap();
         let pending = store.write(change(|c| c.committed(id(12, 1)).purge(id(12, 1)))).unwrap();
-        fs.fail("write", ".wal", 0, kind);
+        fs.rule(move |op, path| (op == "write" && path.ends_with(".wal")).then_some(kind));
         assert_eq!(io_kind(pending.wait()), error);
         assert_eq!(segments(&fs.disk).len(), 2);
     }
+}
+
+#[test]
+fn a_purge_takes_the_reserve_to_unlist_its_segments() {
+    let (fs, _keyring, store) = with_full_segment();
+    store.apply(entries(13..=13, 1)).unwrap();
+    let pending = store.write(change(|c| c.committed(id(12, 1)).purge(id(12, 1)))).unwrap();
+    fs.fail("write", ".wal", 0, FULL);
+    pending.wait().unwrap();
+    assert_eq!(segments(&fs.disk).len(), 1);
 }
 
 #[test]
@@ -129,8 +139,9 @@ fn a_rotation_removes_the_segments_that_a_purge_could_not_unlist() {
     let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     store.rotation().budget(1).step().unwrap();
     let pending = store.write(change(|c| c.committed(id(12, 1)).purge(id(12, 1)))).unwrap();
-    fs.fail("write", ".wal", 0, FULL);
+    fs.rule(|op, path| (op == "write" && path.ends_with(".wal")).then_some(FULL));
     pending.wait().unwrap();
+    fs.rule(|_, _| None);
     assert_eq!(segments(&fs.disk).len(), 2);
     assert_eq!(store.rotation().step().unwrap(), RotationStep::Counted, "nothing is re-sealed");
     assert_eq!(segments(&fs.disk).len(), 1);
