@@ -8,22 +8,25 @@ use bytes::buf::UninitSlice;
 use super::Plaintext;
 
 /// For encoders: `change.push(id, |out| message.encode(out))`.
-// SAFETY: everything is passed on.
+// SAFETY: the buffer provides the memory, and only drops again what exceeds the limit.
 unsafe impl BufMut for Plaintext<'_> {
     fn remaining_mut(&self) -> usize {
-        self.0.remaining_mut()
+        self.buffer.remaining_mut()
     }
 
     unsafe fn advance_mut(&mut self, count: usize) {
         // SAFETY: the caller upholds the same contract.
-        unsafe { self.0.advance_mut(count) }
+        unsafe { self.buffer.advance_mut(count) };
+        if !self.admits(count) {
+            self.buffer.resize(self.buffer.len() - count);
+        }
     }
 
     fn chunk_mut(&mut self) -> &mut UninitSlice {
-        self.0.chunk_mut()
+        self.buffer.chunk_mut()
     }
 
     fn put_slice(&mut self, bytes: &[u8]) {
-        self.0.put_slice(bytes);
+        self.extend_from_slice(bytes);
     }
 }

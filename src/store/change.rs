@@ -108,11 +108,7 @@ impl Change {
             return Err(Error::from(Misuse::NotIncreasing { index, after }).into());
         }
         let mut entry = Entry::begin(&mut self.buffer, ENTRY_HEAD);
-        write(&mut entry.plaintext())?;
-        let len = entry.bytes().len().saturating_sub(ENTRY_HEAD);
-        if len > MAX_ENTRY {
-            return Err(Error::too_large("an entry", len, MAX_ENTRY).into());
-        }
+        entry.fill(MAX_ENTRY, write)?;
         let Range { start, end } = entry.end();
         self.buffer.resize(end.next_multiple_of(8));
         self.entries.push((id, start + ENTRY_HEAD - RECORD_OVERHEAD..end));

@@ -81,3 +81,25 @@ fn a_store_opens_at_its_own_anchor_and_at_no_later_one() {
     assert!(matches!(error, Error::RolledBack { what: "key file", .. }), "{error}");
     open(now).unwrap();
 }
+
+#[test]
+fn an_entry_past_the_limit_is_not_buffered() {
+    use std::io::Write;
+    const PIECES: usize = 3 << 10;
+    let (piece, id) = (vec![7; 64 << 10], LogId::new(1, Era::term(1)));
+    let is_too_large = |pushed| matches!(pushed, Err(Error::Misuse(Misuse::TooLarge { .. })));
+    let mut change = Change::new();
+    assert!(is_too_large(
+        change.push(id, |out| (0..PIECES).for_each(|_| out.extend_from_slice(&piece)))
+    ));
+    let mut taken = 0;
+    assert!(is_too_large(change.try_push(id, |out| {
+        taken = (0..PIECES).take_while(|_| out.write_all(&piece).is_ok()).count();
+        Err(Error::Poisoned)
+    })));
+    assert_eq!(taken, 1 << 10);
+    #[cfg(feature = "bytes")]
+    assert!(is_too_large(change.push(id, |out| bytes::BufMut::put_bytes(out, 7, PIECES << 16))));
+    assert!(change.buffer.is_empty() && change.buffer.capacity() < 160 << 20);
+    change.push(id, |out| out.extend_from_slice(b"small")).unwrap();
+}
