@@ -231,7 +231,7 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     /// Writes a backup, with the changes that were acknowledged before the call. It replaces only an older backup.
     ///
     /// With a [`WithKeys`], it includes the application's state, and [`restore_with`](crate::restore_with) restores it.
-    /// It then also has the keyring's attachments, so prefer [`Manager::backup_without_attachments`].
+    /// It has none of the keyring's attachments.
     ///
     /// # Errors
     ///
@@ -240,8 +240,7 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
         self.shared.backup(path).await
     }
 
-    /// Like [`Manager::backup`], but leaves out the keyring's attachments, which outlive the key that opens the backup.
-    /// See [`Replica::backup_without_attachments`].
+    /// Calls [`Manager::backup`], which saves no attachments either.
     ///
     /// # Errors
     ///
@@ -250,7 +249,7 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
         &self,
         path: impl Into<PathBuf>,
     ) -> Result<BackupInfo, ManagerError> {
-        self.shared.backup_without_attachments(path).await
+        self.backup(path).await
     }
 
     /// Stops openraft and the maintenance, and records the audit file's position. The locks of the store, the key file

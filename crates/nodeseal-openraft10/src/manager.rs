@@ -232,7 +232,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     /// Writes a backup, with the changes that were acknowledged before the call. It replaces only an older backup.
     ///
     /// With a [`WithKeys`], it includes the application's state, and [`restore_with`](crate::restore_with) restores it.
-    /// It then also has the keyring's attachments, so prefer [`Manager::backup_without_attachments`].
+    /// It has none of the keyring's attachments.
     ///
     /// # Errors
     ///
@@ -241,8 +241,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         self.shared.backup(path).await
     }
 
-    /// Like [`Manager::backup`], but leaves out the keyring's attachments, which outlive the key that opens the backup.
-    /// See [`Replica::backup_without_attachments`].
+    /// Calls [`Manager::backup`], which saves no attachments either.
     ///
     /// # Errors
     ///
@@ -251,7 +250,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         &self,
         path: impl Into<PathBuf>,
     ) -> Result<BackupInfo, ManagerError> {
-        self.shared.backup_without_attachments(path).await
+        self.backup(path).await
     }
 
     /// Stops openraft and the maintenance, and records the audit file's position. The locks of the store, the key file

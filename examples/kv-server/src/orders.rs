@@ -80,7 +80,7 @@ pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option
             if !path.parent().is_some_and(Path::is_dir) {
                 return Err("the backup's directory does not exist on this node's machine".into());
             }
-            manager.backup_without_attachments(&path).await?;
+            manager.backup(&path).await?;
             return text(format!("node {} has written {}", node.id, path.display()));
         }
         _ if !members::leads(node) => return Ok(None),

@@ -115,7 +115,7 @@ async fn main() -> Result {
     report("the moved and the joined nodes have restarted").await?;
     maintain(&managers).await?;
     let (path, saved) = (root.path().join("m1.backup"), cluster.acknowledged.lock().clone());
-    retry(async || Ok(managers[0].backup_without_attachments(&path).await?)).await?;
+    retry(async || Ok(managers[0].backup(&path).await?)).await?;
 
     // After a key command, all nodes export before any starts.
     drop(managers);

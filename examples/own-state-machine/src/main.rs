@@ -127,8 +127,7 @@ async fn main() -> Result {
     rows.insert("db".to_owned(), json!({ "password": "hunter2" }));
     cluster.put("db", rows["db"].clone()).await?;
     let path = dir.path().join("m2.backup");
-    retry(async || Ok(cluster.network.node(2)?.manager.backup_without_attachments(&path).await?))
-        .await?;
+    retry(async || Ok(cluster.network.node(2)?.manager.backup(&path).await?)).await?;
     cluster.stop_all().await?;
 
     let fifth = UnlockKey::generate()?;

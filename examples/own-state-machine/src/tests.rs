@@ -62,8 +62,7 @@ async fn a_node_that_is_restored_on_its_old_machine_needs_a_new_anchor() -> Resu
     let cluster = three_nodes(dir.path(), &old_key).await?;
     cluster.put("web", json!(3)).await?;
     let path = dir.path().join("backup");
-    retry(async || Ok(cluster.network.node(1)?.manager.backup_without_attachments(&path).await?))
-        .await?;
+    retry(async || Ok(cluster.network.node(1)?.manager.backup(&path).await?)).await?;
     // Two hours of the timer's work.
     for _ in 0..8 {
         cluster.keyring(1)?.checkpoint()?;

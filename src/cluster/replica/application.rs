@@ -41,18 +41,13 @@ impl Replica<Engine> {
 }
 
 impl<L> Replica<L> {
-    pub(super) fn back_up_whole(
-        &self,
-        store: &Store,
-        path: &Path,
-        omits_attachments: bool,
-    ) -> Result<BackupInfo> {
+    pub(super) fn back_up_whole(&self, store: &Store, path: &Path) -> Result<BackupInfo> {
         // The backup gets the key file's slots, and a key file that lags may have a leaked one.
         self.follow_lock()?;
         let incarnation = self.cluster().incarnation();
         let is_restored = incarnation.number() > 0;
         let rules =
-            BackupRules { protector: None, omits_attachments, is_member: true, is_restored };
+            BackupRules { protector: None, omits_attachments: true, is_member: true, is_restored };
         let StoreBackupInfo { identity, store, index, time, kept, temporary, .. } =
             store.back_up(path, rules)?;
         Ok(BackupInfo {

@@ -34,8 +34,10 @@ impl<L> Replica<L> {
     ///
     /// The replica of a raft adapter's `WithKeys` calls [`Store::backup`](crate::Store::backup) instead, whose rules then
     /// apply, so that the application's state is included. It fails if the key file cannot follow the lock record, and
-    /// keeps the backup of a node that this one has replaced under the same name. **Such a backup has the keyring's
-    /// attachments**, so prefer [`Replica::backup_without_attachments`].
+    /// keeps the backup of a node that this one has replaced under the same name.
+    ///
+    /// No backup has the keyring's attachments, and no restore needs them. A rotation does not replace an attachment, so an
+    /// old backup and its retired key would reveal the TLS key in use.
     ///
     /// # Errors
     ///
@@ -43,7 +45,7 @@ impl<L> Replica<L> {
     pub fn backup(&self, path: impl AsRef<Path>) -> Result<BackupInfo> {
         self.keyring.shared().check_process()?;
         if let Some(store) = &self.shared {
-            return self.back_up_whole(store, path.as_ref(), false);
+            return self.back_up_whole(store, path.as_ref());
         }
         let mut retries = 0..RETRIES;
         loop {
@@ -65,10 +67,7 @@ impl<L> Replica<L> {
         }
     }
 
-    /// Like [`Replica::backup`], but the backup of a `WithKeys` has none of the keyring's attachments.
-    ///
-    /// No rotation replaces an attachment. An old backup and its retired key would otherwise reveal the TLS key in use,
-    /// or the key of rows that were written later. `restore_with` needs no attachment.
+    /// Calls [`Replica::backup`], which saves no attachments either.
     ///
     /// # Errors
     ///
@@ -84,11 +83,7 @@ impl<L> Replica<L> {
     /// # }
     /// ```
     pub fn backup_without_attachments(&self, path: impl AsRef<Path>) -> Result<BackupInfo> {
-        self.keyring.shared().check_process()?;
-        match &self.shared {
-            Some(store) => self.back_up_whole(store, path.as_ref(), true),
-            None => self.backup(path),
-        }
+        self.backup(path)
     }
 
     fn storage_id(&self) -> Result<KeyspaceId> {

@@ -116,11 +116,12 @@ impl<E: Consensus> Manager<E> {
     /// | The state machine | The backup holds | Restore it with |
     /// |---|---|---|
     /// | [`Machine`](crate::machine::Machine) | the cluster's secrets and keys | [`restore`](crate::machine::restore) |
-    /// | [`WithKeys`](crate::machine::WithKeys) | also the application's state and [the attachments](Manager::backup_without_attachments), as a [`StoreBackup`](nodeseal::store::StoreBackup) | [`restore_with`](crate::machine::restore_with) |
+    /// | [`WithKeys`](crate::machine::WithKeys) | also the application's state, as a [`StoreBackup`](nodeseal::store::StoreBackup) | [`restore_with`](crate::machine::restore_with) |
     /// | your own, around an [`AsyncReplica`](crate::machine::AsyncReplica) | the cluster's part, and **none of your state** | your own code |
     ///
-    /// It needs a running majority. Without one, an adapter's
-    /// `manager.run(move |replica| replica.backup_without_attachments(path))`
+    /// It has none of the keyring's attachments.
+    ///
+    /// It needs a running majority. Without one, an adapter's `manager.run(move |replica| replica.backup(path))`
     /// saves what this node has, which may lack the latest writes.
     ///
     /// # Errors
@@ -134,8 +135,7 @@ impl<E: Consensus> Manager<E> {
         Ok(self.replica.run(move |replica| replica.backup(path)).await?.map_err(io_error)?)
     }
 
-    /// Like [`Manager::backup`], but leaves out the keyring's attachments, which outlive the key that opens the backup.
-    /// See [`Replica::backup_without_attachments`](nodeseal::cluster::Replica::backup_without_attachments).
+    /// Calls [`Manager::backup`], which saves no attachments either.
     ///
     /// # Errors
     ///
@@ -144,10 +144,7 @@ impl<E: Consensus> Manager<E> {
         &self,
         path: impl Into<PathBuf>,
     ) -> Result<BackupInfo, ManagerError> {
-        let path = path.into();
-        self.in_time(self.sync()).await?;
-        let written = self.replica.run(move |replica| replica.backup_without_attachments(path));
-        Ok(written.await?.map_err(io_error)?)
+        self.backup(path).await
     }
 }
 

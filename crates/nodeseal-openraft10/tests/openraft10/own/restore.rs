@@ -20,8 +20,7 @@ pub fn open(disk: &SimFs, key: &impl Credential) -> VerifiedBackup {
 /// Replaces the cluster with a restored one under a new key, whose nodes have the ids of the old ones.
 fn restore(group: &mut Group, backup: VerifiedBackup) {
     let (key, disk) = (group.next_key(), SimFs::new());
-    let audit_key = backup.keyring().attachment("audit-key");
-    let audit_key = audit_key.or_else(|| group.up[&1].0.attachment("audit-key")).unwrap();
+    let audit_key = group.up.values().next().unwrap().0.attachment("audit-key").unwrap();
     Vec::from_iter(group.up.keys().copied()).into_iter().for_each(|id| group.stop(id));
     group.disks.clear();
     let home = |protector| (create(&disk, 1, protector), Rows::new(&disk, group.setup.is_on_disk));
@@ -182,12 +181,12 @@ fn a_node_that_is_replaced_under_its_name_keeps_the_earlier_backup() {
 }
 
 #[test]
-fn a_backup_without_attachments_has_no_key_that_outlives_it_and_restores() {
+fn no_backup_has_a_key_that_outlives_it() {
     in_every_setup(|setup| {
         let mut group = Group::new(setup, 1);
         let saved = |group: &Group| open(&group.disks[&1].after_kill(), &group.keys[0]);
         group.on(1, |node| node.back_up());
-        assert!(saved(&group).keyring().attachment("tls-key").is_some());
+        assert!(saved(&group).keyring().status().attachments.is_empty());
         group.on(1, |node| node.back_up_without_attachments());
         let backup = saved(&group);
         assert!(backup.keyring().status().attachments.is_empty());
