@@ -34,9 +34,8 @@ pub struct LogReader<C: RaftTypeConfig> {
 }
 
 impl<C: RaftTypeConfig> LogStore<C> {
-    /// Wraps a store that only openraft uses. Snapshots must go through [`LogStore::snapshots`], unless you
-    /// declare [`Settings::snapshots_elsewhere`]. Otherwise a follower that has received a snapshot stops at its next
-    /// write.
+    /// Wraps a store that only openraft uses. The state machine may keep its snapshots in the store,
+    /// through [`LogStore::snapshots`], or [elsewhere](Settings::snapshots_elsewhere).
     ///
     /// # Errors
     ///

@@ -13,7 +13,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Returns the defaults: reads limited to 1 MiB, and snapshots in the log's store.
+    /// Returns the defaults: reads limited to 1 MiB, and snapshots in the log's store if the state machine asks for them.
     #[must_use]
     pub const fn new() -> Self {
         Self { read_limit: READ_LIMIT, snapshots_here: true }
@@ -28,7 +28,8 @@ impl Settings {
     }
 
     /// Declares that the state machine keeps its snapshots, or its state, outside the
-    /// [`Snapshots`](crate::Snapshots) of this store.
+    /// [`Snapshots`](crate::Snapshots) of this store. A log assumes that by itself while the store has no snapshot and nothing
+    /// has asked for [`Log::snapshots`](crate::Log::snapshots). So only a state machine that once kept them here needs this.
     ///
     /// Purges take effect at once. If the engine purges the log up to a received snapshot before the state
     /// machine has installed it, as openraft 0.9 does, the application must make sure that a crash in

@@ -86,7 +86,8 @@ pub struct Snapshot<N, M> {
 }
 
 impl Snapshots {
-    pub(crate) const fn new(threads: Threads) -> Self {
+    pub(crate) fn new(threads: Threads) -> Self {
+        threads.use_for_snapshots();
         Self { threads }
     }
 

@@ -8,6 +8,7 @@ mod writer;
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
@@ -51,6 +52,8 @@ struct Shared {
     writer: Writer,
     appends: Appends,
     readers: Arc<()>,
+    /// A state machine has asked for the store's snapshots.
+    has_snapshots: AtomicBool,
     /// Dropped after the other handles.
     gone: Option<Sender<()>>,
 }
@@ -70,9 +73,19 @@ impl Threads {
     pub(crate) fn new(store: Store) -> Self {
         // Not at the drop: an engine's tasks keep their handles for a moment after its shutdown.
         store.closes_late();
-        let (writer, appends, readers) =
-            (Writer::new(store.clone()), Appends::default(), Arc::default());
-        Self { shared: Arc::new(Shared { store, writer, appends, readers, gone: None }) }
+        let writer = Writer::new(store.clone());
+        let (appends, readers, has_snapshots) = Default::default();
+        let shared = Shared { store, writer, appends, readers, has_snapshots, gone: None };
+        Self { shared: Arc::new(shared) }
+    }
+
+    pub(crate) fn use_for_snapshots(&self) {
+        self.shared.has_snapshots.store(true, Ordering::Release);
+    }
+
+    /// Returns `true` if the state machine's snapshots go into the store.
+    pub(crate) fn has_snapshots(&self) -> bool {
+        self.shared.has_snapshots.load(Ordering::Acquire) || self.store().snapshot_at().is_some()
     }
 
     /// Returns the token of which each [reader](crate::Log::reader) holds a clone.

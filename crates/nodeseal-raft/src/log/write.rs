@@ -61,7 +61,7 @@ impl<N: NodeId> Log<N> {
     ///
     /// Does not wait for a snapshot. A purge that arrives before the covering snapshot is deferred
     /// until that snapshot is installed. Until then the entries are hidden, but they reappear after
-    /// a crash.
+    /// a crash. If the snapshots are [elsewhere](crate::Settings::snapshots_elsewhere), the purge takes effect at once.
     ///
     /// # Errors
     ///
@@ -70,7 +70,7 @@ impl<N: NodeId> Log<N> {
         let to = id.sealed()?;
         self.hide(&id);
         *self.recent() = Recent::default();
-        let here = self.settings.snapshots_here;
+        let here = self.settings.snapshots_here && self.threads.has_snapshots();
         let make = state::edit(move |state, change, store| {
             if state.purged.as_ref().is_none_or(|before| before.index < id.index) {
                 state.purged = Some(id);

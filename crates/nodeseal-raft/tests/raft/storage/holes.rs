@@ -111,20 +111,30 @@ async fn an_entry_behind_a_snapshot_whose_installation_fails_is_refused() {
 
 #[tokio::test]
 async fn a_log_whose_snapshots_are_elsewhere_is_purged_at_once() {
-    let disk = SimFs::new();
-    let (log, store) = with(&disk, Settings::new().snapshots_elsewhere());
-    append(&log, (0..=50).map(entry)).await.unwrap();
-    log.purge(id(1, 20)).await.unwrap();
-    assert_eq!(indices(&store), (21..=50).collect::<Vec<_>>());
-    log.purge(id(1, 20)).await.unwrap();
-    log.purge(id(1, 100)).await.unwrap();
-    assert_eq!(indices(&store), [0_u64; 0]);
-    append(&log, [entry(101)]).await.unwrap();
-    let crashed = disk.after_power_cut(Loss::Dropped, 0);
-    let (log, _) = with(&crashed, Settings::new().snapshots_elsewhere());
-    let state = log.ends().await.unwrap();
-    assert_eq!(state.purged, Some(id(1, 100)));
-    assert_eq!(state.last, Some(id(1, 101)));
+    // The setting is needed only by a state machine that has asked for the store's snapshots.
+    for is_declared in [false, true] {
+        let start = |disk: &SimFs| {
+            if !is_declared {
+                return on(disk);
+            }
+            let (log, store) = with(disk, Settings::new().snapshots_elsewhere());
+            drop(log.snapshots());
+            (log, store)
+        };
+        let disk = SimFs::new();
+        let (log, store) = start(&disk);
+        append(&log, (0..=50).map(entry)).await.unwrap();
+        log.purge(id(1, 20)).await.unwrap();
+        assert_eq!(indices(&store), (21..=50).collect::<Vec<_>>());
+        log.purge(id(1, 20)).await.unwrap();
+        log.purge(id(1, 100)).await.unwrap();
+        assert_eq!(indices(&store), [0_u64; 0]);
+        append(&log, [entry(101)]).await.unwrap();
+        let (log, _) = start(&disk.after_power_cut(Loss::Dropped, 0));
+        let state = log.ends().await.unwrap();
+        assert_eq!(state.purged, Some(id(1, 100)));
+        assert_eq!(state.last, Some(id(1, 101)));
+    }
 }
 
 /// The log ends with an entry that was never committed, of a later term than the snapshot.
