@@ -177,7 +177,8 @@ fn fill(file: &dyn File, path: &Path, copy: &dyn File, temp: &Path, end: u64) ->
 fn write_again(file: &dyn File, path: &Path, found: &Found, len: u64) -> Result<()> {
     let mut block = SecretBytes::new();
     let mut at = 0;
-    let end = if found.clean { found.end } else { len.max(found.end) };
+    // Also zeros: after a failed write, ext4 cannot read them without its cache until they are written again.
+    let end = len.max(found.end);
     while at < end {
         let stop = if at < found.end { found.end } else { end };
         let count = usize::try_from((stop - at).min(BLOCK)).unwrap_or(0);
