@@ -37,6 +37,7 @@ pub(crate) mod testing;
 mod tests;
 mod whole_file;
 
+use crate::error::Error;
 pub(crate) use cause::{is_bad_medium, is_exhausted, is_full, lacks_descriptor, lacks_means};
 pub(crate) use closing::{Closing, outlast};
 pub(crate) use lenient::Lenient;
@@ -427,7 +428,7 @@ pub trait File: fmt::Debug + Send + Sync {
 
     /// Drops what the system has cached of a synced file, so that reads show what the disk holds. After a failed sync,
     /// the two may differ. A file that wraps another should forward this method: without it, a store does not open on a
-    /// disk that is too full to overwrite a block.
+    /// disk that is too full to overwrite a block. It also trusts a rewrite on a full disk, which ext4 may not have stored.
     ///
     /// # Errors
     ///
@@ -460,6 +461,15 @@ pub trait File: fmt::Debug + Send + Sync {
 
 /// A guard that holds a lock until it is dropped.
 pub trait Lock: fmt::Debug + Send + Sync {}
+
+/// The number of times that a file is opened again because the disk held other bytes than its cache.
+pub(crate) const READ_BACKS: usize = 3;
+
+/// Returns the error for a file that differs from its cache every time.
+pub(crate) fn unsettled(path: &Path) -> Error {
+    let why = "the disk returns other bytes at each read: check the disk";
+    Error::io("read", path, io::Error::other(why))
+}
 
 pub(crate) fn not_plain() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, crate::error::NotPlain)
