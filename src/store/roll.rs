@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::Inner;
 use super::chain::Heads;
@@ -203,6 +204,8 @@ impl Inner {
         (writer.segment, writer.named, writer.snapshot) = (segment, named, header);
         writer.heads = heads;
         writer.out = out;
+        // Appends to a prepared segment never enlarge it.
+        self.has_grown.store(true, Ordering::Relaxed);
         self.view.show(writer, false, resealed);
         Ok(())
     }

@@ -76,8 +76,8 @@ impl Store {
     ///
     /// Fails with [`Misuse`] if the change is invalid for this log or the store is read-only, and
     /// with [`Error::Io`] of kind [`StorageFull`](std::io::ErrorKind::StorageFull) if the disk is
-    /// full. In both cases nothing changes and the store remains usable. Purges, and some truncations
-    /// and votes, still succeed on a full disk.
+    /// full. In both cases nothing changes and the store remains usable. A purge that empties a
+    /// segment still succeeds on a full disk, as do some other purges, truncations and votes.
     ///
     /// The first change after [`Keyring::set_anchor`](crate::Keyring::set_anchor) may write the key file, and fail with
     /// [`Error::Unanchored`] or for lack of space. Nothing changes then either, and the next one tries again.
@@ -109,12 +109,23 @@ impl Inner {
         self.stamp_if_due();
         let again = change.copy_of_purge().map(|purge| (purge, snapshot.clone()));
         match (self.write_alone(change, snapshot), again) {
-            // Only a purge can make space, so it may take the reserve.
-            (Err(error), Some((purge, snapshot))) if self.yields_to(&error) => {
+            // Any other change would leave no reserve for the purge that makes room.
+            (Err(error), Some((purge, snapshot)))
+                if (snapshot.is_some() || self.empties_a_segment(&purge))
+                    && self.yields_to(&error) =>
+            {
                 self.write_alone(purge, snapshot)
             }
             (written, _) => written,
         }
+    }
+
+    fn empties_a_segment(&self, change: &Change) -> bool {
+        let last = self.writer().segment;
+        let index = self.index();
+        let to = change.purge.or(change.restart);
+        let kept = to.and_then(|to| index.get(to.index.checked_add(1)?));
+        index.segments.range(..kept.map_or(last, |entry| entry.segment)).next().is_some()
     }
 
     pub(super) fn write_alone(&self, change: Change, snapshot: Option<Installed>) -> Result<u64> {

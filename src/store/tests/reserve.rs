@@ -84,8 +84,7 @@ fn a_purge_makes_room_when_votes_have_used_all_space() {
 fn appends_make_the_reserve_again_once_there_is_space() {
     let whole = reserve(&fresh().0);
     let (fs, store, last) = full_of_votes();
-    store.apply(change(|c| c.purge(LogId::new(1, Era::term(1))))).unwrap();
-    assert_eq!(reserve(&fs.disk), 0);
+    store.inner.free_reserve(u64::MAX);
     fs.make_room();
     store.apply(entries([last + 1], 1)).unwrap();
     assert_eq!(reserve(&fs.disk), whole);
@@ -103,4 +102,15 @@ fn opening_takes_the_reserve_if_the_mark_cannot_be_overwritten() {
     });
     fs.fill_up();
     assert_eq!(all(&fs.open(options()).unwrap()).unwrap(), ids(1..=2, 1));
+}
+
+#[test]
+fn a_purge_that_frees_nothing_leaves_the_reserve_for_one_that_does() {
+    let (fs, store, _) = full_of_votes();
+    let (whole, before) = (reserve(&fs.disk), segments(&fs.disk).len());
+    let purge = |index| store.apply(change(|c| c.purge(LogId::new(index, Era::term(1)))));
+    assert_eq!(io_kind(purge(1)), Some(FULL));
+    assert_eq!(reserve(&fs.disk), whole);
+    purge(50).unwrap();
+    assert!(segments(&fs.disk).len() < before);
 }
