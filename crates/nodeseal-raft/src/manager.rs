@@ -15,7 +15,7 @@ use core::pin::pin;
 use std::io;
 use std::time::Duration;
 
-use futures_util::future::{Either, select};
+use futures_util::future::{Either, FutureExt, select};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use nodeseal::Keyring;
 use nodeseal::cluster::{Outcome, Request, Unopened};
@@ -139,6 +139,13 @@ impl<E: Consensus> Manager<E> {
         }
     }
 
+    /// Awaits one of the application's writes until the deadline. It is public for the adapters.
+    #[doc(hidden)]
+    pub async fn within_deadline<T>(&self, write: impl Future<Output = T>) -> io::Result<T> {
+        let written = self.in_time(write.map(Ok)).await;
+        written.map_err(|unknown| io::Error::new(io::ErrorKind::TimedOut, unknown))
+    }
+
     /// Proposes a change to the cluster. `by` names the requester, for the audit files.
     ///
     /// # Errors
@@ -165,7 +172,9 @@ impl<E: Consensus> Manager<E> {
 
     async fn ask(&self, by: &str, request: Request, again: Again) -> Result<Outcome, ManagerError> {
         let outcome = self.write(ClusterCommand::new(by, request)?, again).await?;
-        let outcome = outcome.ok_or_else(|| io::Error::other("the command has no outcome"))?;
+        let dropped = "the leader has dropped the command: its server must pass a forwarded command \
+                       to `write_as_leader`";
+        let outcome = outcome.ok_or_else(|| io::Error::other(dropped))?;
         match outcome.result {
             Ok(()) => Ok(outcome),
             Err(refusal) => Err(refusal.into()),

@@ -18,7 +18,7 @@ use crate::{Result, files};
 
 /// One attachment holds the TLS key and its certificate, so that no crash can separate them.
 pub(crate) const ATTACHMENT: &str = "tls";
-/// The limit for `write` and `sync`, which have none of their own while there is no leader.
+/// The limit for `write` and `sync`. Their own is too long for a client, and `sync` has none while there is no leader.
 const DEADLINE: Duration = Duration::from_secs(10);
 
 pub(crate) fn describe(path: &Path, id: u64) -> Result<NodeDir> {

@@ -121,7 +121,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     /// Writes one of your application's own commands, and returns its reply. No command that passes can control the keys,
     /// or stop the leader by its size or its encoding. One that makes [`Application::apply`] fail still stops the nodes.
     ///
-    /// Call it on the leader. Like openraft's `client_write`, it neither forwards nor has a deadline. Your network must
+    /// Call it on the leader. Like openraft's `client_write`, it does not forward. Your network must
     /// carry your largest command within an append's `soft_ttl`, which is three quarters of openraft's `heartbeat_interval`, or
     /// raise that: an entry that always times out blocks all later ones. Batches of smaller commands shrink to fit.
     ///
@@ -142,6 +142,10 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     ///
     /// Fails with `InvalidInput`, and proposes nothing, for the cluster's variant, for a command that does not read back
     /// in the log's encoding, and for one of about 1 MiB or more. The inner error is openraft's, and may name the leader.
+    ///
+    /// Fails with `TimedOut` at the [deadline](Manager::with_deadline), around
+    /// [`ManagerError::OutcomeUnknown`](crate::ManagerError::OutcomeUnknown). The command may still be applied, so read the state
+    /// before you repeat it.
     pub async fn write<R>(
         &self,
         command: C::D,
@@ -150,7 +154,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         C: Types<R = Reply<R>>,
     {
         let command = self.shared.check_own(command)?;
-        match self.raft().client_write(command).await {
+        match self.shared.within_deadline(self.raft().client_write(command)).await? {
             Ok(written) => {
                 let reply = written.data.into_own().map(Ok);
                 reply.ok_or_else(|| io::Error::other("the reply is not the application's"))
