@@ -83,6 +83,12 @@ pub enum Alert {
         /// The damaged file.
         file: PathBuf,
     },
+    /// This node led, and dropped key commands that no manager had made. They have changed nothing. A client has sent
+    /// them, or the server has passed a forwarded command to openraft's `client_write` instead of `write_as_leader`.
+    KeyCommandDropped {
+        /// The number of commands since the last such alert.
+        count: u64,
+    },
 }
 
 impl fmt::Display for Alert {
@@ -120,6 +126,11 @@ impl fmt::Display for Alert {
                 "the lock is off, so the next start will refuse the key file: lock the cluster again, or \
                  set LockPolicy::Any before the node restarts",
             ),
+            Self::KeyCommandDropped { count } => write!(
+                f,
+                "key commands that no manager has made were dropped, {count} in all: find the client that \
+                 sends them, and check that forwarded commands go to `write_as_leader`"
+            ),
             Self::Healed { file } => write!(
                 f,
                 "{} was damaged or missing, but its other copy is intact, so nothing was lost: check \
@@ -139,9 +150,11 @@ impl std::error::Error for Alert {
             | Self::Renewal { error, .. } => error.source(),
             Self::Anchor(error) | Self::Rotation(error) => error.source(),
             Self::Maintenance(error) | Self::Stopped(error) => error.source(),
-            Self::Exposed { .. } | Self::Stale { .. } | Self::Unlocked | Self::Healed { .. } => {
-                None
-            }
+            Self::Exposed { .. }
+            | Self::Stale { .. }
+            | Self::Unlocked
+            | Self::Healed { .. }
+            | Self::KeyCommandDropped { .. } => None,
         }
     }
 }

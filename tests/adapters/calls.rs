@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::adapter::{Manager, ManagerError};
+use crate::adapter::{ClusterCommand, Manager, ManagerError};
 use nodeseal::cluster::{Duty, KeyIntent, KeyRefusal, Labels, Request};
 use nodeseal::fs::SimFs;
 use nodeseal::id::NodeId;
 use nodeseal::store::Options;
-use nodeseal::{Keyring, Protector, Store, UnlockKey};
+use nodeseal::{Keyring, LockRecord, Protector, Store, UnlockKey};
 use openraft::{BasicNode, ChangeMembers};
+use serde::Deserialize;
+use serde::de::value::{BytesDeserializer, Error as Undecoded};
 
 use super::{Network, Types, at, identity};
 
@@ -79,4 +81,19 @@ async fn a_learner_that_never_ran_its_maintenance_is_awaited() {
     learner.maintain().await.unwrap();
     leader.maintain().await.unwrap();
     assert_eq!(leader.duties().await.unwrap(), [Duty::ChangeUnlockKey]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_command_from_a_clients_bytes_changes_nothing() {
+    let [leader, learner] = two().await;
+    let lock = Request::set_lock(LockRecord::locked(9, &UnlockKey::generate().unwrap()));
+    for bytes in [ClusterCommand::new("thief", lock).unwrap().encoded(), &[200, 1, 2]] {
+        let command = ClusterCommand::deserialize(BytesDeserializer::<Undecoded>::new(bytes));
+        let written = leader.raft().client_write(command.unwrap()).await.unwrap();
+        assert_eq!(written.data.outcome, None);
+    }
+    for manager in [leader, learner] {
+        manager.sync().await.unwrap();
+        assert!(!manager.view().lock_record().is_some_and(|record| record.is_locked()));
+    }
 }

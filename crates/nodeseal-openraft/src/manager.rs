@@ -116,7 +116,8 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     /// tests that decide when the maintenance runs.
     #[doc(hidden)]
     #[must_use]
-    pub const fn new(raft: Raft<C>, replica: AsyncReplica, network: F) -> Self {
+    pub fn new(raft: Raft<C>, replica: AsyncReplica, network: F) -> Self {
+        replica.guard_log(raft.metrics().borrow().id.clone());
         Self { shared: Shared::new(Openraft { raft, network }, replica) }
     }
 

@@ -111,7 +111,8 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     /// tests that decide when the maintenance runs.
     #[doc(hidden)]
     #[must_use]
-    pub const fn new(raft: Raft<C, S>, replica: AsyncReplica, network: F) -> Self {
+    pub fn new(raft: Raft<C, S>, replica: AsyncReplica, network: F) -> Self {
+        replica.guard_log(raft.node_id().clone());
         Self { shared: Shared::new(Openraft { raft, network }, replica) }
     }
 

@@ -6,7 +6,6 @@
 
 mod application;
 mod both_parts;
-mod command;
 mod dispatch;
 mod replay;
 mod replica;
@@ -24,11 +23,11 @@ use nodeseal::store::Change;
 use nodeseal::{Error, Store};
 
 pub use application::{Application, Reply};
-pub use command::{ClusterCommand, ClusterOutcome};
 pub use replica::AsyncReplica;
 pub use restore::{restore, restore_with};
 pub use with_keys::WithKeys;
 
+pub use crate::command::{ClusterCommand, ClusterOutcome};
 use crate::diverged::diverged;
 use crate::format::{Entry, LogId, Membership, Payload, SnapshotMeta};
 use crate::snapshot::Check;

@@ -7,9 +7,9 @@ mod turns;
 mod writer;
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Sender, channel};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_channel::oneshot;
@@ -17,6 +17,7 @@ use nodeseal::seal::LogId;
 use nodeseal::store::Change;
 use nodeseal::{Error, Store};
 
+use crate::guard::Guard;
 use appends::Appends;
 pub(crate) use turns::Turns;
 use writer::Writer;
@@ -54,6 +55,7 @@ struct Shared {
     readers: Arc<()>,
     /// A state machine has asked for the store's snapshots.
     has_snapshots: AtomicBool,
+    guard: OnceLock<Guard>,
     /// Dropped after the other handles.
     gone: Option<Sender<()>>,
 }
@@ -74,9 +76,13 @@ impl Threads {
         // Not at the drop: an engine's tasks keep their handles for a moment after its shutdown.
         store.closes_late();
         let writer = Writer::new(store.clone());
-        let (appends, readers, has_snapshots) = Default::default();
-        let shared = Shared { store, writer, appends, readers, has_snapshots, gone: None };
+        let (appends, readers, has_snapshots, guard) = Default::default();
+        let shared = Shared { store, writer, appends, readers, has_snapshots, guard, gone: None };
         Self { shared: Arc::new(shared) }
+    }
+
+    pub(crate) fn guard(&self) -> &OnceLock<Guard> {
+        &self.shared.guard
     }
 
     pub(crate) fn use_for_snapshots(&self) {

@@ -115,8 +115,7 @@ pub async fn write_as_leader<C: ClusterTypes>(
     raft: &Raft<C>,
     command: ClusterCommand,
 ) -> io::Result<Option<ClusterOutcome>> {
-    command.check()?;
-    write(raft, command).await?.0.reply()
+    write(raft, command.forwarded()?).await?.0.reply()
 }
 
 /// Also returns the leader, if it is another node and is known.

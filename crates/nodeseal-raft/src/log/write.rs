@@ -10,7 +10,7 @@ use nodeseal::secret::SecretBytes;
 use nodeseal::store::Change;
 
 use super::{Log, Recent};
-use crate::format::{Encoding, Entry, LeaderId, LogId};
+use crate::format::{Encoding, Entry, LeaderId, LogId, Payload};
 use crate::{Data, NodeId, io_error, state};
 
 impl<N: NodeId> Log<N> {
@@ -33,8 +33,15 @@ impl<N: NodeId> Log<N> {
         let encoding = Encoding::of(self.threads.store())?;
         let (mut change, mut first) = (self.threads.store().change(), u64::MAX);
         let (mut encoder, mut batch) = (Encoder::new(encoding), Recent::default());
-        for entry in entries {
-            let (id, bytes) = encoder.push(&mut change, &entry)?;
+        for mut entry in entries {
+            let read = encoder.encode(&entry)?;
+            if let Some(guard) = self.threads.guard().get()
+                && guard.drops(&entry, &read, || self.vote())?
+            {
+                entry.payload = Payload::Blank;
+                encoder.encode(&entry)?;
+            }
+            let (id, bytes) = encoder.push_encoded(&mut change, &entry.id)?;
             batch.push(id, bytes);
             first = first.min(id.index);
         }
@@ -115,8 +122,20 @@ impl<N: NodeId> Encoder<N> {
         change: &mut Change,
         entry: &Entry<N, M, D>,
     ) -> io::Result<(SealedId, &[u8])> {
-        entry.round_trip(self.encoding, &mut self.bytes)?;
-        let LogId { leader, index } = &entry.id;
+        self.encode(entry)?;
+        self.push_encoded(change, &entry.id)
+    }
+
+    /// Encodes an entry, and returns what it decodes to.
+    fn encode<M: Data, D: Data>(&mut self, entry: &Entry<N, M, D>) -> io::Result<Entry<N, M, D>> {
+        Ok(entry.round_trip(self.encoding, &mut self.bytes)?)
+    }
+
+    fn push_encoded(
+        &mut self,
+        change: &mut Change,
+        LogId { leader, index }: &LogId<N>,
+    ) -> io::Result<(SealedId, &[u8])> {
         let era = match &self.known {
             Some((known, era)) if known == leader => *era,
             _ => self.known.insert((leader.clone(), leader.era()?)).1,

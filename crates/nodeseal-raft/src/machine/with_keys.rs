@@ -1,6 +1,6 @@
 //! An application's state machine, with the cluster's keys beside it.
 
-use core::any::Any;
+use core::any::TypeId;
 use core::fmt;
 use std::io::{self, Seek};
 use std::path::PathBuf;
@@ -14,6 +14,7 @@ use super::{
     Application, AsyncReplica, ClusterCommand, Machine, Reply, SnapshotBuilder, last_index,
 };
 use crate::format::{Encoding, Entry, LeaderId, LogId, Payload, SnapshotMeta, parts};
+use crate::guard::Commands;
 use crate::{Data, Log, NodeId, Snapshot, Transfer};
 
 /// The name in a store's metadata that marks an unfinished restore.
@@ -90,7 +91,7 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
         if !log.settings.snapshots_here || ends.purged.map(|id| id.index) > covered {
             return Err(invalid(
                 "the log's snapshots are not in its store: build one through `Snapshots` with the \
-                 previous version, and remove `Settings::snapshots_elsewhere`",
+                 previous version, and do not set `Settings::snapshots_elsewhere`",
             ));
         }
         let asked = log.threads.run(move |_| application.applied().map(|it| (application, it)));
@@ -104,10 +105,12 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
         if let Some(encoding) = A::ENCODING {
             log.threads.run(move |store| encoding.record(store)).await??;
         }
-        let is_own =
-            |it: &dyn Any| it.downcast_ref().is_some_and(|it| A::cluster_command(it).is_none());
+        let commands = Commands {
+            id: TypeId::of::<A::Command>(),
+            keys_of: |it| it.downcast_ref().and_then(A::cluster_command),
+        };
         let replica =
-            AsyncReplica::open_as(log.threads.clone(), audit.into(), Some(is_own)).await?;
+            AsyncReplica::open_as(log.threads.clone(), audit.into(), Some(commands)).await?;
         let application = Some(Mutex::new(application));
         let mut machine = Self { keys: Machine::empty(replica), application };
         if let Some(snapshot) = snapshot {

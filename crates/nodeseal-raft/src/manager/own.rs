@@ -1,5 +1,6 @@
 //! The checks on an application's own command, before it is proposed.
 
+use core::any::TypeId;
 use std::io;
 
 use nodeseal::secret::SecretBytes;
@@ -7,20 +8,39 @@ use nodeseal::secret::SecretBytes;
 use super::Manager;
 use crate::Data;
 use crate::format::{Encoding, Entry, FormatError, LeaderId, LogId, Payload, ValueKind};
+use crate::guard::Commands;
 
 /// The size of an entry from which its command is refused, in bytes. The store takes 64 MiB. But an entry that does not
 /// reach a follower within openraft's timeout is sent again and again, and blocks all later ones.
 const TOO_LARGE: usize = 1 << 20;
 
 impl<E> Manager<E> {
-    /// Returns `command` if it is one of the application's own, and the log can hold it. It is public for the adapters.
-    #[doc(hidden)]
+    /// Returns `command` if it is one of the application's own, and the log can hold it.
+    ///
+    /// An adapter's `write` calls it. On another engine, call it on every command from a client before you propose that.
+    /// `D` must be the [`Application::Command`](crate::machine::Application::Command) of the state machine.
+    ///
+    /// # Errors
+    ///
+    /// Fails with `InvalidInput` for a key command, for a command that does not read back in the log's encoding, for one
+    /// of about 1 MiB or more, and if the state machine is no [`WithKeys`](crate::machine::WithKeys) for commands of type `D`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal_raft::{Data, manager::Manager};
+    /// # fn serve<E, D: Data>(manager: &Manager<E>, from_client: D, propose: fn(D)) -> std::io::Result<()> {
+    /// propose(manager.check_own(from_client)?);
+    /// # Ok(())
+    /// # }
+    /// ```
     pub fn check_own<D: Data>(&self, command: D) -> io::Result<D> {
         let refused = |why: Box<dyn std::error::Error + Send + Sync>| {
             io::Error::new(io::ErrorKind::InvalidInput, why)
         };
-        let is_own = self.replica.is_own.ok_or_else(|| {
-            refused("the state machine is no `WithKeys`, so it has no commands of its own".into())
+        let commands = self.replica.commands.filter(|it| it.id == TypeId::of::<D>());
+        let Commands { keys_of, .. } = commands.ok_or_else(|| {
+            refused("the state machine is no `WithKeys` with commands of this type".into())
         })?;
         let id = LogId::<()> { leader: LeaderId { term: 0, node: None }, index: 0 };
         let entry = Entry::<_, (), _> { id, payload: Payload::Normal(command) };
@@ -32,7 +52,7 @@ impl<E> Manager<E> {
             )),
             // With an untagged enum, a command can come back as another variant.
             (Payload::Normal(command), Payload::Normal(read), _)
-                if is_own(&command) && is_own(&read) =>
+                if keys_of(&command).or(keys_of(&read)).is_none() =>
             {
                 Ok(command)
             }

@@ -121,7 +121,8 @@ macro_rules! engine {
             ) -> io::Result<Option<ClusterOutcome>> {
                 let leader = self.peer(leader).ok().filter(|_| !self.2.refuses_forwards.load(SeqCst));
                 let Some(leader) = leader else { return Ok(None) };
-                adapter::write_as_leader(leader.raft(), command).await
+                // As bytes, so that nothing in memory vouches for it.
+                adapter::write_as_leader(leader.raft(), from_value(json!(command))?).await
             }
         }
 
@@ -255,6 +256,8 @@ macro_rules! engine {
     };
 }
 
+#[macro_use]
+mod clients;
 #[macro_use]
 mod health;
 #[macro_use]

@@ -58,26 +58,24 @@ macro_rules! mishaps {
                 let command: ClusterCommand = from_value(json!(bytes)).unwrap();
                 let (manager, _) = group.found().await;
                 write(std::slice::from_ref(&manager), "before").await;
-                manager.raft().client_write(command.into()).await.unwrap_err();
-                let alert = group.alerts.recv_timeout(Duration::from_secs(60)).unwrap();
-                assert!(matches!(alert, Alert::Stopped(_)), "{alert}");
                 drop(manager);
-                group.network.0.lock().unwrap().clear();
+                group.stop(1).await;
 
+                // As a leader without the check would have committed it.
                 let index = {
+                    use nodeseal_raft::format::{Entry, Payload};
                     let (dir, keyring) = group.keyring(1).await;
                     let log = nodeseal_raft::Log::<u64>::new(dir.open(&keyring).unwrap()).unwrap();
-                    let entries = log.read::<raft::BasicNode, Command>(..).await.unwrap();
-                    let found = entries.iter().find(|entry| {
-                        use nodeseal_raft::format::Payload::Normal;
-                        matches!(&entry.payload, Normal(Command::Keys(it)) if it.encoded() == bytes)
-                    });
-                    found.unwrap().id.index
+                    let mut id = log.ends().await.unwrap().last.unwrap();
+                    id.index += 1;
+                    let payload = Payload::<_, raft::BasicNode, _>::Normal(Command::Keys(command));
+                    log.append([Entry { id: id.clone(), payload }], drop).await.unwrap();
+                    log.save_committed(Some(id.clone())).await.unwrap();
+                    log.save_vote(log.vote().unwrap().unwrap()).await.unwrap();
+                    id.index
                 };
                 let refused = group.try_open(1, Rows::default()).await.unwrap_err();
-                for text in [alert.to_string(), refused.to_string()] {
-                    assert!(text.contains(&format!("entry {index}")), "{text}");
-                }
+                assert!(refused.to_string().contains(&format!("entry {index}")), "{refused}");
 
                 Rows::take_as_own(&bytes, true);
                 let (manager, _) = group.connect(1).await;

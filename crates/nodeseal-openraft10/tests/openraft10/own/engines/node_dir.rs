@@ -7,7 +7,7 @@ macro_rules! node_dir {
             use std::sync::mpsc::{Receiver, Sender, channel};
 
             use nodeseal::keyring::Way;
-            use nodeseal::{Alert, Identity, NodeDir, Reason};
+            use nodeseal::{Alert, Identity, LockRecord, NodeDir, Reason};
 
             use super::*;
 
@@ -119,6 +119,7 @@ macro_rules! node_dir {
                 .await;
             }
 
+            clients!();
             health!();
             links!();
             mishaps!();

@@ -20,8 +20,22 @@ use crate::io_error;
 ///
 /// The default has no bytes and changes nothing. An engine that has applied it has applied everything that was
 /// acknowledged before it was proposed.
+///
+/// A command that was deserialized may come from a client. Under an adapter's `Manager`, only `write_as_leader` proposes
+/// one. After any other call, the leader logs a blank entry in its place, and the maintenance raises an
+/// [alert](nodeseal::Alert::KeyCommandDropped). If you start the engine yourself, nothing drops it: pass each client's command
+/// through [`Manager::check_own`](crate::manager::Manager::check_own).
 #[derive(Clone, Default)]
-pub struct ClusterCommand(Arc<SecretBytes>);
+pub struct ClusterCommand(Arc<SecretBytes>, Origin);
+
+/// Where a command in memory comes from. It is neither stored nor sent, so no bytes can claim it.
+#[derive(Clone, Copy, Default, PartialEq)]
+enum Origin {
+    /// This process has made it, or has taken it from a manager.
+    #[default]
+    Manager,
+    Unknown,
+}
 
 impl ClusterCommand {
     /// Creates a command for `request` at the current time. `by` names the requester, for the audit
@@ -33,13 +47,13 @@ impl ClusterCommand {
     pub fn new(by: &str, request: Request) -> Result<Self, Refusal> {
         let command = Command::new(Time::now(), by, request);
         command.check()?;
-        Ok(Self(Arc::new(command.encode())))
+        Ok(Self(Arc::new(command.encode()), Origin::Manager))
     }
 
     /// Checks that this version of nodeseal can apply the command.
     ///
-    /// Do so before a command from the network is proposed. Once it is committed, a node that cannot decode it stops, and
-    /// stops again at each start.
+    /// Do so before you propose a command that a manager has forwarded. Once it is committed, a node that cannot decode it
+    /// stops, and stops again at each start. This does not check who sent the command.
     ///
     /// # Errors
     ///
@@ -50,6 +64,16 @@ impl ClusterCommand {
         }
         let command = Command::decode(self.encoded()).map_err(io_error)?;
         command.check().map_err(io::Error::other)
+    }
+
+    /// Checks a command that a manager has forwarded, and lets it into the log. It is public for the adapters.
+    #[doc(hidden)]
+    pub fn forwarded(self) -> io::Result<Self> {
+        self.check().map(|()| Self(self.0, Origin::Manager))
+    }
+
+    pub(crate) fn is_from_manager(&self) -> bool {
+        self.1 == Origin::Manager
     }
 
     /// Returns the bytes of [`Command::encode`]; none for the default.
@@ -88,7 +112,7 @@ impl Serialize for ClusterCommand {
 
 impl<'de> Deserialize<'de> for ClusterCommand {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_bytes(Bytes).map(|bytes| Self(Arc::new(bytes)))
+        deserializer.deserialize_bytes(Bytes).map(|bytes| Self(Arc::new(bytes), Origin::Unknown))
     }
 }
 
