@@ -5,13 +5,13 @@ use std::sync::Arc;
 use super::map::Map;
 use super::payload::PayloadKey;
 use crate::id::SecretId;
-use crate::key::LockRecord;
+use crate::key::{Card, LockRecord};
 use crate::time::Time;
 use crate::wire::record;
 
 /// Maximum number of payload keys at a time.
 pub(super) const MAX_KEYS: usize = 16;
-/// Maximum number of removed recovery keys that are remembered.
+/// Maximum number of removed recovery keys that are remembered, and of retired unlock keys.
 pub(super) const MAX_FORMER: usize = 64;
 
 #[derive(Clone, Default)]
@@ -28,6 +28,8 @@ pub(super) struct Keys {
     pub(super) recovery_exposed: bool,
     /// The fingerprints of the recovery keys that were removed or replaced, oldest first.
     pub(super) former_recovery: Vec<u64>,
+    /// Like `former_recovery`, for unlock keys. Only a proposal is checked against them, because old logs may reuse a key.
+    pub(super) former_unlock: Vec<u64>,
     /// In the order of their versions; the last one seals.
     pub(super) payload: Vec<HeldKey>,
 }
@@ -63,6 +65,10 @@ impl Keys {
         }
     }
 
+    pub(super) fn has_retired(&self, card: &Card) -> bool {
+        self.former_unlock.contains(&card.digest())
+    }
+
     pub(super) fn current(&self) -> Option<&HeldKey> {
         self.payload.last()
     }
@@ -74,6 +80,14 @@ impl Keys {
     pub(super) fn get_mut(&mut self, version: u64) -> Option<&mut HeldKey> {
         self.payload.iter_mut().find(|held| held.key.version() == version)
     }
+}
+
+/// Adds a key to a list of former ones, in place of the oldest if the list is full.
+pub(super) fn retire(former: &mut Vec<u64>, key: u64) {
+    if former.len() == MAX_FORMER {
+        former.remove(0);
+    }
+    former.push(key);
 }
 
 /// A payload key's metadata.

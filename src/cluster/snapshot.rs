@@ -22,11 +22,15 @@ use crate::time::Time;
 use crate::wire::{self, Reader, Wire};
 
 const FORMAT: u8 = 1;
+/// The format of a state with retired unlock keys. Any other state stays readable for the releases without it.
+const WITH_RETIRED: u8 = 2;
 /// Minimum encoded size of an object, which bounds the count that the input may claim.
 const LEAST: usize = 6;
 
 impl Cluster {
     /// Encodes the state. Equal states have the same encoding on every replica. Payloads remain ciphertext.
+    ///
+    /// A replica does not know the unlock keys that were retired before a snapshot of version 0.1, so its list may be shorter.
     ///
     /// # Security
     ///
@@ -36,7 +40,11 @@ impl Cluster {
         let payloads = usize::try_from(self.counters.payload_bytes).unwrap_or(0);
         let objects = self.secrets.len() + self.services.len() + self.nodes.len();
         let estimate = payloads + 256 * objects + 48 * self.tasks.len() + 1024;
-        wire::encode(FORMAT, self, estimate)
+        wire::encode(self.format(), self, estimate)
+    }
+
+    const fn format(&self) -> u8 {
+        if self.keys.former_unlock.is_empty() { FORMAT } else { WITH_RETIRED }
     }
 
     /// Decodes the output of [`Cluster::encode`].
@@ -47,7 +55,12 @@ impl Cluster {
     /// other, [`Error::Unsupported`](crate::Error::Unsupported) for a newer format, or
     /// [`Error::EarlierRelease`](crate::Error::EarlierRelease).
     pub fn decode(bytes: &[u8]) -> Result<Self> {
-        wire::decode("the cluster's state", FORMAT, bytes)
+        let format = if bytes.first() == Some(&WITH_RETIRED) { WITH_RETIRED } else { FORMAT };
+        let get = |input: &mut Reader<'_>| match Self::get(input)? {
+            state if state.format() == format => Ok(state),
+            _ => Err(input.damaged()),
+        };
+        wire::decode_with("the cluster's state", format, bytes, get)
             .map_err(|error| earlier::state(bytes).unwrap_or(error))
     }
 }
@@ -59,13 +72,12 @@ impl Wire for Cluster {
         self.keys.lock.put(out);
         self.keys.lock_at.put(out);
         self.keys.lock_exposed.put(out);
-        let has_former = !self.keys.former_recovery.is_empty();
-        let flags = [self.keys.pending_exposed, self.keys.recovery_exposed, has_former];
-        let [pending, recovery, former] = flags.map(u64::from);
-        (pending + 2 * recovery + 4 * former).put(out);
-        if has_former {
-            self.keys.former_recovery.put(out);
-        }
+        let former = [&self.keys.former_recovery, &self.keys.former_unlock];
+        let [has_recovery, has_unlock] = former.map(|list| u64::from(!list.is_empty()));
+        let [pending, recovery] =
+            [self.keys.pending_exposed, self.keys.recovery_exposed].map(u64::from);
+        (pending + 2 * recovery + 4 * has_recovery + 8 * has_unlock).put(out);
+        former.into_iter().filter(|list| !list.is_empty()).for_each(|list| list.put(out));
         wire::put_len(out, self.keys.payload.len());
         for held in &self.keys.payload {
             held.key.put(out);
@@ -89,13 +101,16 @@ impl Wire for Cluster {
         state.keys.lock = Option::get(input)?;
         state.keys.lock_at = Time::get(input)?;
         state.keys.lock_exposed = bool::get(input)?;
-        let flags @ 0..8 = input.u8()? else { return Err(input.damaged()) };
+        let flags @ 0..16 = input.u8()? else { return Err(input.damaged()) };
         (state.keys.pending_exposed, state.keys.recovery_exposed) =
             (flags & 1 != 0, flags & 2 != 0);
-        if flags & 4 != 0 {
-            state.keys.former_recovery = Vec::get(input)?;
-            if !(1..=MAX_FORMER).contains(&state.keys.former_recovery.len()) {
-                return Err(input.damaged());
+        let Keys { former_recovery, former_unlock, .. } = &mut state.keys;
+        for (flag, former) in [(4, former_recovery), (8, former_unlock)] {
+            if flags & flag != 0 {
+                *former = Vec::get(input)?;
+                if !(1..=MAX_FORMER).contains(&former.len()) {
+                    return Err(input.damaged());
+                }
             }
         }
         for StoredKey { key, made, exposed } in Vec::<StoredKey>::get(input)? {

@@ -47,6 +47,13 @@ impl Card {
         self.auth.ct_eq(&other.auth) && self.recipient == other.recipient
     }
 
+    /// Returns a hash of the public key, which reveals nothing of the auth.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn digest(&self) -> u64 {
+        let [a, b, c, d, e, f, g, h, ..] = crate::crypto::sha256::digest(&[&*self.recipient]);
+        u64::from_le_bytes([a, b, c, d, e, f, g, h])
+    }
+
     /// Encodes the card as `recipient 1216 · auth 32`.
     pub(crate) fn put(&self, out: &mut SecretBytes) {
         out.extend_from_slice(&*self.recipient);

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use nodeseal::cluster::{
-    Command, Duty, KeyIntent, KeyRefusal, KeyStep, Labels, Replica, Request, TaskState,
+    Cluster, Command, Duty, KeyIntent, KeyRefusal, KeyStep, Labels, Replica, Request, TaskState,
 };
 use nodeseal::id::{NodeId, ServiceId, TaskId};
 use nodeseal::key::{Costs, Credential, DekId, Passphrase};
@@ -14,7 +14,8 @@ use nodeseal::seal::LogId;
 use nodeseal::store::{Change, Options};
 use nodeseal::time::Time;
 use nodeseal::{
-    Identity, Keyring, LockPolicy, LockRecord, Opened, Protector, RecoveryKey, Store, UnlockKey,
+    Error, Identity, Keyring, LockPolicy, LockRecord, Misuse, Opened, Protector, RecoveryKey,
+    Store, UnlockKey,
 };
 
 struct Node {
@@ -308,6 +309,51 @@ fn a_leaked_unlock_key_does_not_come_back() {
     assert_eq!(node.refused(&KeyIntent::lock(&leaked)), KeyRefusal::LeakedKey);
 }
 
+/// Restores `state` under `key`. Like a joiner, the new node knows only what the encoded state holds.
+fn restored(state: &Cluster, key: &UnlockKey) -> nodeseal::Result<Node> {
+    let (dir, state) = (tempfile::tempdir().unwrap(), Cluster::decode(state.encode().expose())?);
+    let keyring = Keyring::create(dir.path().join("keys"), &me(), Protector::unlock_key(key), &[])?;
+    let store = Store::create(dir.path().join("log"), &keyring, Options::new("log"))?;
+    Ok(Node { replica: Replica::restore(store, dir.path().join("audit"), &state)?, dir })
+}
+
+#[test]
+fn a_retired_unlock_key_does_not_come_back() {
+    let [first, second] = keys();
+    let node = Node::new(Some(&first));
+    node.change(&KeyIntent::rotate(&second));
+    assert_eq!(node.replica.view().encode().expose()[0], 1, "earlier releases still read it");
+    node.change(&KeyIntent::confirm(&second));
+    assert_eq!(node.replica.view().encode().expose()[0], 2);
+    let elsewhere = restored(&node.replica.view(), &second).unwrap();
+    elsewhere.replica.maintain().unwrap();
+    for node in [node.restart(Some(&second), Replica::open), elsewhere] {
+        for intent in [KeyIntent::rotate(&first), KeyIntent::leak(&first)] {
+            assert_eq!(node.refused(&intent), KeyRefusal::RetiredKey);
+        }
+        let by_hand = Request::set_lock(node.record().with_key(&first).unwrap());
+        assert_eq!(node.guarded(&by_hand), KeyRefusal::RetiredKey);
+        node.change(&KeyIntent::unlock());
+        assert_eq!(node.refused(&KeyIntent::lock(&second)), KeyRefusal::RetiredKey);
+        assert_eq!(node.opens([&first, &second]), [false, false]);
+    }
+}
+
+#[test]
+fn a_restore_under_a_fresh_key_is_refused() {
+    let [key, pending, fresh] = keys();
+    let node = Node::new(Some(&key));
+    node.change(&KeyIntent::rotate(&pending));
+    let state = node.replica.view();
+    let refused = restored(&state, &fresh).err();
+    assert!(matches!(refused, Some(Error::Misuse(Misuse::State(_)))), "{refused:?}");
+    for given in [&key, &pending] {
+        let node = restored(&state, given).unwrap();
+        node.replica.maintain().unwrap();
+        assert_eq!(node.opens([&key, &pending]), [true, true]);
+    }
+}
+
 #[test]
 fn a_leaked_slot_is_gone_before_the_new_keys_arrive() {
     let ([first, second], own) = (keys(), RecoveryKey::generate().unwrap());
@@ -439,17 +485,19 @@ fn a_repeated_leak_does_not_undo_a_later_rotation_that_a_snapshot_covers() {
 }
 
 #[test]
-fn an_interrupted_change_that_was_taken_back_is_made_again() {
-    let (node, [first, second]) = (Node::new(None), keys());
-    for (intent, back) in [
-        (KeyIntent::lock(&first), KeyIntent::unlock()),
-        (KeyIntent::rotate(&second), KeyIntent::withdraw(&first)),
-    ] {
-        let KeyStep::Propose(request) = node.step(&intent) else { panic!("{intent:?}") };
+fn an_interrupted_change_that_was_taken_back_is_made_again_unless_its_key_is_retired() {
+    let (node, [retired, first, second]) = (Node::new(None), keys());
+    let take_back = |intent: &KeyIntent, back| {
+        let KeyStep::Propose(request) = node.step(intent) else { panic!("{intent:?}") };
         node.propose(request);
         node.change(&back);
-        node.change(&intent);
-    }
+    };
+    let (lock, rotate) = (KeyIntent::lock(&retired), KeyIntent::rotate(&second));
+    take_back(&lock, KeyIntent::unlock());
+    assert_eq!(node.refused(&lock), KeyRefusal::RetiredKey);
+    node.change(&KeyIntent::lock(&first));
+    take_back(&rotate, KeyIntent::withdraw(&first));
+    node.change(&rotate);
     assert_eq!(node.opens([&first, &second]), [true, true]);
 }
 

@@ -270,7 +270,7 @@ async fn a_new_cluster_begins_with_a_backup() -> crate::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_manager_that_is_restored_under_another_key_follows_the_backup() {
+async fn a_manager_is_restored_only_under_the_backups_key() {
     let (network, old, new) = (Network::default(), SimFs::new(), SimFs::new());
     let create = |disk: &SimFs, name, byte| {
         let at = |dir| Location::on(Arc::new(disk.clone()), dir);
@@ -288,8 +288,12 @@ async fn a_manager_that_is_restored_under_another_key_follows_the_backup() {
     assert_eq!(state.lock_record().unwrap().version(), 0);
     first.stop().await.unwrap();
 
-    restore::<Types>(&create(&new, "m4", 2), 4, BasicNode::default(), &state).unwrap();
-    let restored = start(&new, 4, &[key(2)], &network).await;
+    let other = create(&SimFs::new(), "m4", 2);
+    assert!(restore::<Types>(&other, 4, BasicNode::default(), &state).is_err());
+    assert!(other.snapshot().unwrap().is_none());
+
+    restore::<Types>(&create(&new, "m4", 1), 4, BasicNode::default(), &state).unwrap();
+    let restored = start(&new, 4, &[key(1)], &network).await;
     restored.maintain().await.unwrap();
     restored.stop().await.unwrap();
     assert!(keyring(&new.after_kill(), 4, &[key(1)]).lock_record().is_for(&key(1)));

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use super::{Applier, Done};
 use crate::audit::Action;
-use crate::cluster::keys::{HeldKey, MAX_FORMER, MAX_KEYS};
+use crate::cluster::keys::{HeldKey, MAX_KEYS, retire};
 use crate::cluster::map::Map;
+use crate::cluster::notes::unlock_cards;
 use crate::cluster::outcome::Refusal;
 use crate::cluster::payload::{PayloadKey, Resealed, SealedPayload};
 
@@ -100,10 +101,15 @@ impl Applier<'_> {
         keys.recovery_exposed = record.has_recovery()
             && (declared || if same_recovery { keys.recovery_exposed } else { exposed });
         if !same_recovery && let Some(former) = before.recovery_fingerprint() {
-            if keys.former_recovery.len() == MAX_FORMER {
-                keys.former_recovery.remove(0);
+            retire(&mut keys.former_recovery, former);
+        }
+        // A pending key that was only withdrawn may be added again.
+        let was_declaration = before.leaked() != 0 && before.leaked() == before.version();
+        let retiring = if declared || was_declaration || !record.is_locked() { 2 } else { 1 };
+        for card in unlock_cards(before).into_iter().take(retiring) {
+            if !unlock_cards(&record).iter().any(|kept| kept.same(card)) {
+                retire(&mut keys.former_unlock, card.digest());
             }
-            keys.former_recovery.push(former);
         }
         let promoted = before.promotes(&record);
         let first = record.is_locked() && !before.is_locked();

@@ -6,7 +6,7 @@ use crate::cluster::notes::unlock_cards;
 use crate::cluster::{Cluster, Request};
 use crate::key::{Card, LockRecord, LockSetting};
 
-/// Refuses a request after which a key that leaked, or that others can forge for, would pass for a clean one.
+/// Refuses a request after which a key that leaked or was retired, or that others can forge for, would pass for a clean one.
 pub(in crate::cluster) fn check(cluster: &Cluster, request: &Request) -> Result<(), KeyRefusal> {
     let Some(before) = cluster.lock_record() else { return Ok(()) };
     let drops_pending = match request {
@@ -17,6 +17,10 @@ pub(in crate::cluster) fn check(cluster: &Cluster, request: &Request) -> Result<
             let is_back = |card: &Card| is_new(card) && cluster.has_leaked(card);
             if unlock_cards(record).into_iter().any(is_back) {
                 return Err(KeyRefusal::LeakedKey);
+            }
+            let is_retired = |card: &Card| is_new(card) && cluster.keys.has_retired(card);
+            if unlock_cards(record).into_iter().any(is_retired) {
+                return Err(KeyRefusal::RetiredKey);
             }
             // With a new leak, the cluster knows that the new recovery key is exposed too.
             let replaces = record.has_recovery() && !record.same_recovery(before);

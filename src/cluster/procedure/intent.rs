@@ -18,7 +18,7 @@ use crate::keyring::SlotStatus;
 ///
 /// An intent names a result. Repeating it with the same keys resumes an interrupted change, and changes nothing after a
 /// complete one. Generate a new unlock key for each change, and have the operator save it first.
-/// Never use an earlier key again: only those that were in use at a leak are refused.
+/// The last 64 keys that the cluster has retired are refused.
 ///
 /// Another change may follow before this one has finished. This one then succeeds if its key is still current or
 /// pending, and ends with [`KeyRefusal::Superseded`] if another key has replaced it. Only the same value or a clone

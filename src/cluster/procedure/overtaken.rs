@@ -34,7 +34,10 @@ pub(super) fn is_committed(cluster: &Cluster, goal: &Goal) -> bool {
             Goal::Confirm(_) => !new.is(pending(record)),
             // A key that was only withdrawn may be added again.
             Goal::Rotate { .. } => {
-                record.has_pending() || new.is(current(record)) || cluster.has_leaked(&new.card)
+                record.has_pending()
+                    || new.is(current(record))
+                    || cluster.has_leaked(&new.card)
+                    || cluster.keys.has_retired(&new.card)
             }
             _ => true,
         }

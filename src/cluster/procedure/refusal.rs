@@ -27,6 +27,8 @@ pub enum KeyRefusal {
     KeyInUse,
     /// The new unlock key was in use when a leak was declared.
     LeakedKey,
+    /// The new unlock key is one of the last 64 that the cluster has retired.
+    RetiredKey,
     /// Without the pending unlock key, only one that leaked would be left.
     KeepsLeakedKey,
     /// The recovery key is exposed, or is one of the last 64 that were removed.
@@ -68,6 +70,7 @@ impl fmt::Display for KeyRefusal {
                  keep both until no duties are left"
             }
             Self::LeakedKey => "this unlock key has leaked: make a new one",
+            Self::RetiredKey => "the cluster has had this unlock key before: make a new one",
             Self::KeepsLeakedKey => {
                 "the current unlock key has leaked: confirm the pending one, or replace it"
             }

@@ -108,7 +108,7 @@ impl Cluster {
                 "the backup's log has other keys than those that open it: restore it under a new unlock key",
             ),
             None => Ok(self),
-            Some((_, card)) if is_old || self.has_leaked(card) => {
+            Some((_, card)) if is_old || self.has_leaked(card) || self.keys.has_retired(card) => {
                 refuse("the cluster has had this unlock key before: restore it under a new one")
             }
             Some((key, _)) => self.under(key),

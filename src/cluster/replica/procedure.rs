@@ -123,7 +123,7 @@ impl<L> Replica<L> {
     /// Checks a request before it is proposed. [`Replica::propose`] does this itself, and the steps of a [`KeyIntent`]
     /// have passed. `store` holds this node's log.
     ///
-    /// The inner result is [`KeyRefusal::LeakedKey`], [`KeyRefusal::KeepsLeakedKey`] or
+    /// The inner result is [`KeyRefusal::LeakedKey`], [`KeyRefusal::RetiredKey`], [`KeyRefusal::KeepsLeakedKey`] or
     /// [`KeyRefusal::RecoveryExposed`] for a change of the lock record that would pass exposed keys off as clean.
     ///
     /// # Errors

@@ -130,6 +130,21 @@ fn a_list_of_removed_recovery_keys_that_no_writer_makes_is_refused() {
 }
 
 #[test]
+fn the_version_of_a_state_says_whether_it_has_retired_keys() {
+    let mut cluster = locked().cluster;
+    for (count, version) in [(0, 1), (1, 2), (64, 2)] {
+        cluster.keys.former_unlock = (0..count).collect();
+        let mut bytes = cluster.encode().expose().to_vec();
+        assert_eq!(bytes[0], version);
+        assert_eq!(Cluster::decode(&bytes).unwrap().keys.former_unlock, cluster.keys.former_unlock);
+        bytes[0] = 3 - version;
+        assert!(Cluster::decode(&bytes).is_err());
+    }
+    cluster.keys.former_unlock.push(64);
+    assert!(Cluster::decode(cluster.encode().expose()).is_err());
+}
+
+#[test]
 fn a_key_is_exposed_by_a_leak_or_by_arriving_in_an_exposed_log() {
     // Each step comes with whether the manager is locked by then. The results say whether the
     // unlock key and the payload key are to be replaced.

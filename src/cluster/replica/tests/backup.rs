@@ -134,13 +134,13 @@ fn a_restore_that_was_killed_before_its_event_records_it_once() {
 
 /// A new key file and a cluster that has never changed its key both have version 0.
 #[test]
-fn a_restore_ends_with_one_unlock_key_whatever_the_keyring_was_created_with() {
+fn a_restore_ends_with_one_unlock_key() {
     let store = |disk: &SimFs, byte: Option<u8>| {
         let protector = byte.map_or(Protector::none(), |it| Protector::unlock_key(&key(it)));
         let keyring = Keyring::create(at(disk, "/keys"), &me(), protector, &[]).unwrap();
         Store::create(at(disk, "/log"), &keyring, options()).unwrap()
     };
-    for (backup, created, opens) in [(Some(1), Some(2), 1), (Some(1), None, 1), (None, Some(2), 2)]
+    for (backup, created, opens) in [(Some(1), Some(1), 1), (Some(1), None, 1), (None, Some(2), 2)]
     {
         let (old, new) = (SimFs::new(), SimFs::new());
         let state = on(&old, store(&old, backup)).unwrap().view();

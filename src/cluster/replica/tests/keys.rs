@@ -86,8 +86,7 @@ fn a_cluster_behind_its_key_file_takes_up_the_lock_record() {
         let replica = open(&disk).unwrap();
         let record = Arc::clone(replica.view().lock_record().unwrap());
         assert!(record.is_for(&key(2)) && record.version() >= next.version());
-        // A key that has leaked cannot come back.
-        let third = key(if leaked { 3 } else { 1 });
+        let third = key(3);
         let request =
             Request::SetLock { record: Arc::new(record.with_key(&third).unwrap()), rotation: true };
         replica.propose("alice", request).unwrap().result.unwrap();
