@@ -49,6 +49,7 @@ pub struct Options<'a> {
     pub(super) prepare_ahead: bool,
     pub(super) snapshot_spare: bool,
     pub(super) read_only: bool,
+    pub(super) ignores_changed_types: bool,
     pub(super) accept: Accepted,
     pub(super) not_before: Option<StoreAnchor>,
     pub(super) first_sequence: u64,
@@ -68,6 +69,7 @@ impl<'a> Options<'a> {
             prepare_ahead: true,
             snapshot_spare: true,
             read_only: false,
+            ignores_changed_types: false,
             accept: Accepted::default(),
             not_before: None,
             first_sequence: 1,
@@ -162,6 +164,28 @@ impl<'a> Options<'a> {
     #[must_use]
     pub const fn threads(mut self, threads: NonZeroUsize) -> Self {
         self.threads = threads;
+        self
+    }
+
+    /// Lets a raft adapter read entries although a variant or a field has another name, position or type than when they
+    /// were written. **An entry can then be read as another command**, so use this only if the bytes keep their meaning, as
+    /// after a dependency has renamed a field.
+    ///
+    /// Remove it once those entries are purged, as they are by a rotation of the unlock key. A restore has
+    /// [its own switch](super::VerifiedBackup::ignore_changed_types).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use nodeseal::{Identity, NodeDir, store::Options};
+    ///
+    /// let dir = NodeDir::new("/var/lib/m1", Identity::new("prod", "m1")?, |alert| eprintln!("{alert}"))
+    ///     .log("raft", || Options::new("raft").ignore_changed_types());
+    /// # Ok::<(), nodeseal::Error>(())
+    /// ```
+    #[must_use]
+    pub const fn ignore_changed_types(mut self) -> Self {
+        self.ignores_changed_types = true;
         self
     }
 

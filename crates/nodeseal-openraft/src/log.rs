@@ -123,7 +123,10 @@ where
 {
     type LogReader = LogReader<C>;
 
+    /// openraft asks at its start, before it writes anything. So this also calls [`Log::check_types`].
     async fn get_log_state(&mut self) -> Result<LogState<C>, StorageError<C::NodeId>> {
+        let checked = self.reader.log.check_types::<C::Node, C::D>().await;
+        checked.map_err(|e| StorageIOError::read_logs(&e))?;
         let ends = self.reader.log.ends().await.and_then(|ends| {
             let last_purged_log_id = ends.purged.map(to_log_id).transpose()?;
             Ok(LogState { last_purged_log_id, last_log_id: ends.last.map(to_log_id).transpose()? })

@@ -109,7 +109,9 @@ impl<C: Types> RaftLogReader<C> for LogReader<C> {
 impl<C: Types> RaftLogStorage<C> for LogStore<C> {
     type LogReader = LogReader<C>;
 
+    /// openraft asks at its start, before it writes anything. So this also calls [`Log::check_types`].
     async fn get_log_state(&mut self) -> io::Result<LogState<C>> {
+        self.reader.log.check_types::<C::Node, C::D>().await?;
         let ends = self.reader.log.ends().await?;
         Ok(LogState {
             last_purged_log_id: ends.purged.map(to_log_id::<C>).transpose()?,

@@ -8,7 +8,7 @@ use nodeseal::keyring::Location;
 use nodeseal::store::{Change, Options};
 use nodeseal::{Keyring, Store};
 
-use crate::format::{Entry, LogId, Payload, SnapshotMeta, Vote, parts};
+use crate::format::{Entry, LogId, Payload, SnapshotMeta, TypeCheck, Vote, parts};
 use crate::machine::Application;
 use crate::{Data, NodeId, Settings, read, snapshot, state};
 
@@ -110,7 +110,7 @@ impl<N: NodeId, M: Data, A: Application> Export<N, M, A> {
     /// Fails like [`Store::snapshot`].
     pub fn snapshot(&self) -> io::Result<Option<(SnapshotMeta<N, M>, impl Read)>> {
         let Some((meta, from)) = snapshot::current(&self.store)? else { return Ok(None) };
-        Ok(Some((SnapshotMeta::decode(&meta)?, parts::split(from)?.1)))
+        Ok(Some((SnapshotMeta::read(&meta, TypeCheck::of(&self.store))?, parts::split(from)?.1)))
     }
 
     /// Returns the entries after the snapshot, with a blank one in place of each command of the cluster. They are read
@@ -121,9 +121,11 @@ impl<N: NodeId, M: Data, A: Application> Export<N, M, A> {
     /// An item fails like [`Store::read`], and is then the last.
     pub fn entries(&self) -> impl Iterator<Item = io::Result<Entry<N, M, A::Command>>> {
         let mut next = Some(self.store.snapshot_at().map_or(0, |at| at.index.saturating_add(1)));
+        let check = TypeCheck::of(&self.store);
+        let decode = move |index, bytes: &[u8]| Entry::read(index, bytes, check);
         let batches = iter::from_fn(move || {
             let limit = Some(Settings::new().read_limit);
-            Some(match read::entries(&self.store, next.take()?, u64::MAX, limit, Entry::decode) {
+            Some(match read::entries(&self.store, next.take()?, u64::MAX, limit, decode) {
                 Ok(entries) => {
                     next = entries.last().map(|last| last.id.index + 1);
                     entries.into_iter().map(|entry| Ok(Self::without_keys(entry))).collect()

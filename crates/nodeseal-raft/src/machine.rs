@@ -112,8 +112,11 @@ impl<N: NodeId, M: Data + Clone> Machine<N, M> {
     ///
     /// # Errors
     ///
-    /// Fails like [`AsyncReplica::open`] and [`AsyncReplica::install`].
+    /// Fails like [`Log::check_types`], [`AsyncReplica::open`] and [`AsyncReplica::install`].
     pub async fn start(log: &Log<N>, audit: impl Into<PathBuf>) -> io::Result<Self> {
+        // Now, because the check may take long before the replica opens.
+        log.threads.store().keyring().expect_replica();
+        log.check_types::<M, ClusterCommand>().await?;
         let mut machine = Self::empty(AsyncReplica::open(log, audit).await?);
         if let Some(snapshot) = machine.snapshots.current().await? {
             machine.load(snapshot).await?;

@@ -14,10 +14,10 @@ pub(crate) fn entries<E>(
     mut from: u64,
     end: u64,
     limit: Option<NonZeroUsize>,
-    decode: fn(u64, &[u8]) -> Result<E, FormatError>,
+    decode: impl Fn(u64, &[u8]) -> Result<E, FormatError>,
 ) -> Result<Vec<E>, Error> {
     loop {
-        match once(store, from, end, limit, decode) {
+        match once(store, from, end, limit, &decode) {
             // The later entries still exist.
             Err(Error::Compacted { upto }) => from = from.max(upto.saturating_add(1)),
             // The entries have been replaced.
@@ -32,7 +32,7 @@ fn once<E>(
     from: u64,
     end: u64,
     limit: Option<NonZeroUsize>,
-    decode: fn(u64, &[u8]) -> Result<E, FormatError>,
+    decode: impl Fn(u64, &[u8]) -> Result<E, FormatError>,
 ) -> Result<Vec<E>, Error> {
     let mut cursor = store.cursor(from..end)?;
     if let Some(limit) = limit {

@@ -17,7 +17,7 @@ pub use reader::SnapshotReader;
 pub(crate) use reader::{current, header, state_len};
 pub use transfer::Transfer;
 
-use crate::format::{Encoding, HardState, LogId, SnapshotMeta};
+use crate::format::{Encoding, HardState, LogId, SnapshotMeta, TypeCheck};
 use crate::threads::Threads;
 use crate::{Data, NodeId, io_error, state, stream};
 use incoming::Incoming;
@@ -204,7 +204,7 @@ impl Snapshots {
     }
 
     fn snapshot<N: NodeId, M: Data>(&self, (meta, reader): Found) -> io::Result<Snapshot<N, M>> {
-        let meta = SnapshotMeta::decode(&meta)?;
+        let meta = SnapshotMeta::read(&meta, TypeCheck::of(self.threads.store()))?;
         Ok(Snapshot { meta, data: Transfer::reading(reader, self.threads.clone()) })
     }
 }

@@ -25,6 +25,7 @@ pub struct VerifiedBackup {
     path: PathBuf,
     keyring: Keyring,
     stream: StreamReader<Positioned>,
+    ignores_changed_types: bool,
 }
 
 impl VerifiedBackup {
@@ -33,13 +34,36 @@ impl VerifiedBackup {
         (keyring, mut stream): (Keyring, StreamReader<Positioned>),
     ) -> Result<Self> {
         stream.verify().map_err(|error| named("read", &path, error))?;
-        Ok(Self { path, keyring, stream })
+        Ok(Self { path, keyring, stream, ignores_changed_types: false })
     }
 
     /// Returns the backup's own read-only keys, which have the attachments and the [lock record](Keyring::lock_record).
     #[must_use]
     pub const fn keyring(&self) -> &Keyring {
         &self.keyring
+    }
+
+    /// Like [`Options::ignore_changed_types`], for a raft adapter's `restore_with`. The restored node does not need that
+    /// option, because it starts from a new snapshot.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # fn read(key: &nodeseal::UnlockKey) -> nodeseal::Result<()> {
+    /// let backup = nodeseal::store::StoreBackup::open("m1.backup")?.unlock(key)?.ignore_changed_types();
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub const fn ignore_changed_types(mut self) -> Self {
+        self.ignores_changed_types = true;
+        self
+    }
+
+    /// Returns `true` after [`VerifiedBackup::ignore_changed_types`], for `nodeseal-raft`.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn ignores_changed_types(&self) -> bool {
+        self.ignores_changed_types
     }
 
     /// Reads the contents from their beginning.

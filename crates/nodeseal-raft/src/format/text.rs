@@ -1,9 +1,12 @@
 //! Version 2 of entries and snapshots' metadata, in which a JSON text takes the place of each command and node's data.
 
+use std::io::{self, Write};
+
 use nodeseal::secret::SecretBytes;
 use serde::de::DeserializeOwned;
 use serde::{Serialize, Serializer, ser};
 
+use super::record::MAX_ENTRY;
 use super::{FormatError, Membership, Payload, ValueKind, missing};
 
 /// A value that `serde` writes as the bytes of its JSON.
@@ -11,10 +14,26 @@ pub(super) struct Text<'a, T>(&'a T);
 
 impl<T: Serialize> Serialize for Text<'_, T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut text = SecretBytes::new();
+        let mut text = Limited(SecretBytes::new());
         serde_json::to_writer(&mut text, self.0)
             .map_err(|_| ser::Error::custom("JSON cannot hold its type"))?;
-        serializer.serialize_bytes(text.expose())
+        serializer.serialize_bytes(text.0.expose())
+    }
+}
+
+/// A buffer that takes no more than an entry can hold.
+struct Limited(SecretBytes);
+
+impl Write for Limited {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if bytes.len() > MAX_ENTRY - self.0.len() {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

@@ -10,7 +10,8 @@ use nodeseal::{Error, LockRecord, Misuse, Protector, Store, UnlockKey};
 use super::both_parts::{cluster_part, save};
 use super::{Application, with_keys};
 use crate::format::{
-    Encoding, Entry, HardState, LeaderId, LogId, Membership, Payload, SnapshotMeta, Vote, parts,
+    Encoding, Entry, HardState, LeaderId, LogId, Membership, Payload, SnapshotMeta, TypeCheck,
+    Vote, parts,
 };
 use crate::snapshot::Counted;
 use crate::{Data, NodeId, encoding, snapshot, stream};
@@ -65,6 +66,9 @@ pub fn restore<N: NodeId, M: Data>(
 /// - before `create` is called, if the backup shows that `new_key` was used before, if there is no `new_key` although
 ///   the backup's key file lagged behind its log, or if the backup lacks entries;
 /// - if `create` has used another protector, or its store or application is not empty.
+///
+/// It also fails before `create` if the backup's entries were written with other types, unless you call
+/// [`VerifiedBackup::ignore_changed_types`].
 ///
 /// # Examples
 ///
@@ -132,8 +136,9 @@ fn read_cluster<N: NodeId, M: Data, A: Application>(
         None => (None, None),
     };
     let state = encoded.map(|encoded| Cluster::decode(encoded.expose())).transpose()?;
+    let check = TypeCheck::unless(backup.ignores_changed_types());
     let command = |index, entry: &[u8]| {
-        let command = command_in::<N, M, A>(index, entry)?;
+        let command = command_in::<N, M, A>(index, entry, check)?;
         let encoded = command.as_ref().and_then(A::cluster_command).map(|it| it.encoded());
         encoded.filter(|bytes| !bytes.is_empty()).map(Command::decode).transpose()
     };
@@ -152,9 +157,10 @@ fn fill<N: NodeId, M: Data, A: Application>(
         loaded.map_err(Error::Stream)?;
         after = Some(at);
     }
+    let check = TypeCheck::unless(backup.ignores_changed_types());
     backup.entries(after, |index, entry| {
-        let own =
-            command_in::<N, M, A>(index, entry)?.filter(|it| A::cluster_command(it).is_none());
+        let own = command_in::<N, M, A>(index, entry, check)?
+            .filter(|it| A::cluster_command(it).is_none());
         batch.extend(own.map(|command| (index, command)));
         bytes += entry.len();
         if bytes >= BATCH {
@@ -175,8 +181,9 @@ fn snapshot_in(backup: &mut VerifiedBackup) -> Result<Option<(u64, impl Read)>, 
 fn command_in<N: NodeId, M: Data, A: Application>(
     index: u64,
     entry: &[u8],
+    check: TypeCheck,
 ) -> Result<Option<A::Command>, Error> {
-    let payload = Entry::<N, M, A::Command>::decode(index, entry)?.payload;
+    let payload = Entry::<N, M, A::Command>::read(index, entry, check)?.payload;
     Ok(if let Payload::Normal(command) = payload { Some(command) } else { None })
 }
 
