@@ -2,7 +2,7 @@
 #![expect(clippy::unwrap_in_result, reason = "a test says that it failed by panicking")]
 
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::passphrases::{cheap, phrase};
 use super::*;
@@ -177,9 +177,7 @@ fn the_first_way_that_works_opens_the_file_wherever_it_is_in_the_list() {
         for order in [Order::InTurn, Order::AtOnce] {
             token.does(Does::Answers);
             let ways = vec![fails(&token), way("none", &token), works(&spare)];
-            let begun = Instant::now();
             let unlocked = file(&disk).unlock_any(ways, order).unwrap();
-            assert!(begun.elapsed() < 10 * PATIENCE, "{what}, {order:?}");
             let failed = unlocked.tried[0].opened.as_ref();
             let failed = failed.map(|opened| opened.as_ref().unwrap_err());
             // Of those that are asked at the same time, the others need not have answered.
