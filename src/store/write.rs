@@ -10,6 +10,7 @@ use super::file_hash::hash_file;
 use super::format::{Header, Meta, SnapshotHeader};
 use super::frames::Sealed;
 use super::log_writer::LogWriter;
+use super::reserve::lacks_space;
 use super::table::Part;
 use super::{Inner, Store};
 use crate::error::{Error, Misuse, Result};
@@ -77,7 +78,8 @@ impl Store {
     /// Fails with [`Misuse`] if the change is invalid for this log or the store is read-only, and
     /// with [`Error::Io`] of kind [`StorageFull`](std::io::ErrorKind::StorageFull) if the disk is
     /// full. In both cases nothing changes and the store remains usable. A purge that empties a
-    /// segment still succeeds on a full disk, as do some other purges, truncations and votes.
+    /// segment still succeeds on a full disk, as do some other purges, truncations and votes. A copy-on-write file system
+    /// needs a few free blocks for each of them.
     ///
     /// The first change after [`Keyring::set_anchor`](crate::Keyring::set_anchor) may write the key file, and fail with
     /// [`Error::Unanchored`] or for lack of space. Nothing changes then either, and the next one tries again.
@@ -112,8 +114,11 @@ impl Inner {
             // Any other change would leave no reserve for the purge that makes room.
             (Err(error), Some((purge, snapshot)))
                 if (snapshot.is_some() || self.empties_a_segment(&purge))
-                    && self.yields_to(&error) =>
+                    && lacks_space(&error)
+                    && self.intact().is_ok() =>
             {
+                // Also without a reserve, because the failed write has freed the segment's preallocated end.
+                self.free_reserve(u64::MAX);
                 self.write_alone(purge, snapshot)
             }
             (written, _) => written,

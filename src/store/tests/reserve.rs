@@ -114,3 +114,18 @@ fn a_purge_that_frees_nothing_leaves_the_reserve_for_one_that_does() {
     purge(50).unwrap();
     assert!(segments(&fs.disk).len() < before);
 }
+
+/// On btrfs, the failed write frees the segment's preallocated end.
+#[test]
+fn a_purge_is_tried_again_although_the_reserve_is_gone() {
+    let (fs, store, _) = full_of_votes();
+    store.inner.free_reserve(u64::MAX);
+    fs.make_room();
+    let (before, has_failed) = (segments(&fs.disk).len(), AtomicBool::new(false));
+    fs.rule(move |op, path| {
+        let is_append = op == "write" && path.ends_with(".wal");
+        (is_append && !has_failed.swap(true, Ordering::SeqCst)).then_some(FULL)
+    });
+    store.apply(change(|c| c.purge(LogId::new(50, Era::term(1))))).unwrap();
+    assert!(segments(&fs.disk).len() < before);
+}

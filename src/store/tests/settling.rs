@@ -109,6 +109,22 @@ fn a_segment_that_cannot_be_read_back_opens_only_if_it_is_rewritten() {
 }
 
 #[test]
+fn a_segment_that_never_reads_back_fails_the_opening_and_loses_nothing() {
+    let fs = Faulty::new(&after_failed_sync(100).after_kill());
+    let disk = fs.disk.clone();
+    fs.rule(move |op, path| {
+        if op == "drop_cache" {
+            let longer = [disk.read_file(path.as_ref()).unwrap(), vec![0; 8]].concat();
+            disk.open_write(path.as_ref()).unwrap().write_all_at(&longer, 0).unwrap();
+        }
+        (op == "create" && path.ends_with("store.settle.tmp")).then_some(FULL)
+    });
+    assert!(io_kind(fs.open(options())).is_some());
+    fs.rule(|_, _| None);
+    assert_keeps_appends(&fs, &fs.open(options()).unwrap());
+}
+
+#[test]
 fn without_space_a_torn_write_is_zeroed_in_place() {
     let (disk, path, valid) = torn(false);
     let mut expected = disk.read_file(&path).unwrap();
