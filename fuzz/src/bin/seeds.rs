@@ -164,6 +164,14 @@ fn cluster(seeds: &mut Seeds) {
         seeds.add("cluster_command", format!("first-{count}"), history);
         seeds.add("cluster_state", format!("after-{count}"), nodeseal_fuzz::cluster::state(count));
     }
+    // Version 2 has a retired unlock key.
+    let (mut retired, locked) = (Cluster::new(), LockRecord::locked(1, &fixed::unlock_key()));
+    for (index, record) in (1..).zip([locked, LockRecord::off(2)]) {
+        let request = cluster::Request::set_lock(record);
+        retired.apply(index, cluster::Command::new(Time::default(), "", request));
+    }
+    assert_eq!(retired.encode().expose()[0], 2);
+    seeds.add("cluster_state", "retired-key", retired.encode().expose());
     let assignment = nodeseal_fuzz::cluster::assignment();
     for mode in 0..3 {
         let name = ["plain", "to-be-sealed", "not-sealed"][usize::from(mode)];
