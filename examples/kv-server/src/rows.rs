@@ -42,7 +42,11 @@ openraft::declare_raft_types!(
     pub(crate) Types: D = Command, R = Reply<()>, AsyncRuntime = TokioRuntime
 );
 
+/// A snapshot in JSON begins with this. The earlier ones, in postcard, begin with a count, which is never written so.
+const NAMED: &[u8] = b"\x80\0kv-server 2\n";
+
 #[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(crate) struct State {
     pub(crate) values: BTreeMap<String, String>,
     pub(crate) cutoffs: Cutoffs,
@@ -97,13 +101,25 @@ impl Application for Rows {
     }
 
     fn save(snapshot: State, to: &mut dyn Write) -> io::Result<()> {
-        postcard::to_io(&snapshot, BufWriter::new(to)).map_err(io::Error::other)?.flush()
+        let mut to = BufWriter::new(to);
+        to.write_all(NAMED)?;
+        serde_json::to_writer(&mut to, &snapshot)?;
+        to.flush()
     }
 
     fn load(&mut self, from: &mut dyn Read, _last: u64) -> io::Result<()> {
         let mut bytes = Vec::new();
         from.read_to_end(&mut bytes)?;
-        let state: State = postcard::from_bytes(&bytes).map_err(io::Error::other)?;
+        let state = match bytes.strip_prefix(NAMED) {
+            // serde's message may quote a value.
+            Some(json) => {
+                serde_json::from_slice(json).or(Err("the snapshot has other fields than `State`"))
+            }
+            None => postcard::from_bytes(&bytes)
+                .map(|(values, cutoffs)| State { values, cutoffs })
+                .or(Err("the snapshot has an unknown format")),
+        };
+        let state = state.map_err(io::Error::other)?;
         self.revoked.add(&state.cutoffs).map_err(io::Error::other)?;
         *self.lock() = state;
         Ok(())
