@@ -168,6 +168,20 @@ tests:
         eval_time: 50m
         exp_samples: []
 
+  - name: a loss that only the managers remember, until the operator declines
+    interval: 1m
+    input_series:
+      - { series: 'nodeseal_recovery_keys{job="prod", instance="m1", scope="cluster"}', values: 0x60 }
+      - { series: 'nodeseal_problem{job="prod", instance="m1", kind="recovery_key_lost"}', values: 1x40 0x20 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="NodesealRecoveryKeyRemoved"}', value: 1 }
+      - expr: *firing
+        eval_time: 50m
+        exp_samples: []
+
   - name: a removed node that still has the recovery key
     interval: 1m
     input_series:

@@ -83,6 +83,7 @@ groups:
       - alert: NodesealRecoveryKeyRemoved
         # A node that is behind does not count.
         # The alert's own series keeps it firing after the last sample of the recovery key has left the window.
+        # A manager knows whether there was one, and whether the operator has declined a new one.
         expr: |
           (
             max by (job, scope) (
@@ -95,7 +96,9 @@ groups:
             max by (job, scope) (max_over_time(nodeseal_recovery_keys{scope="cluster"}[7d])) > 0
             or max_over_time(nodeseal_recovery_keys{scope="node"}[7d]) > 0
             or present_over_time(ALERTS{alertname="NodesealRecoveryKeyRemoved"}[7d])
+            or label_replace(max by (job) (nodeseal_problem{kind="recovery_key_lost"}) == 1, "scope", "cluster", "", "")
           )
+          unless label_replace(max by (job) (nodeseal_problem{kind="recovery_key_lost"}) == 0, "scope", "cluster", "", "")
         for: 15m
         labels: { severity: warning }
         annotations:

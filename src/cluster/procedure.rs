@@ -3,6 +3,9 @@
 //! Each step follows from the state, so asking again resumes an interrupted change. An intent remembers only the record
 //! that it has proposed, because a later change can hide that this one was committed.
 
+use std::sync::PoisonError;
+
+use super::recovery::declined;
 use super::{Cluster, ObjectKind, PayloadKey, Refusal, Request};
 use crate::error::{Error, Result};
 use crate::id::NodeId;
@@ -47,8 +50,8 @@ pub(super) struct Facts<'a> {
     pub(super) is_held_back: bool,
     /// The node has not followed the cluster's record, re-sealed its log or reported its keys.
     pub(super) is_unsettled: bool,
-    /// The node has an exposed attachment, which keeps every manager from enrolling a recovery key.
-    pub(super) has_exposed_attachment: bool,
+    /// The key file knows that the recovery key is exposed, which the cluster may not.
+    pub(super) has_exposed_recovery: bool,
 }
 
 /// The reason why there is no step.
@@ -129,17 +132,33 @@ fn toward(cluster: &Cluster, facts: &Facts<'_>, goal: &Goal, is_committed: bool)
         (_, None) => Err(KeyRefusal::NotLocked.into()),
         (Goal::Rotate { new, replaces }, Some(record)) => rotate(record, new, *replaces),
         (Goal::Withdraw(held), Some(record)) => withdraw(record, held),
-        (Goal::Recovery { card, held }, Some(record)) => {
+        (Goal::EnrollRecovery { card, held }, Some(record)) => {
             held.is_among(record, [current(record), pending(record)])?;
-            match card {
-                // The node's last report may not show what is exposed by now.
-                Some(_) if facts.is_unsettled => Ok(KeyStep::Upkeep),
-                Some(card) => enroll(cluster, facts, record, card),
-                None if record.has_recovery() => Ok(set(record.without_recovery()?)),
-                None => Ok(KeyStep::Done),
-            }
+            // The node's last report may not show what is exposed by now.
+            if facts.is_unsettled { Ok(KeyStep::Upkeep) } else { enroll(cluster, record, card) }
         }
+        (Goal::DropRecovery { held, has_leaked, unexposed }, Some(record)) => {
+            held.is_among(record, [current(record), pending(record)])?;
+            let mut unexposed = unexposed.lock().unwrap_or_else(PoisonError::into_inner);
+            // The mark follows the removal. Before it, the mark could hide the loss of that key in a later leak.
+            let Some(key) = record.recovery_fingerprint() else {
+                return Ok(decline(
+                    cluster.lost_recovery_key().filter(|lost| Some(*lost) == *unexposed),
+                ));
+            };
+            let is_exposed =
+                *has_leaked || cluster.recovery_is_exposed() || facts.has_exposed_recovery;
+            *unexposed = (!is_exposed).then_some(key);
+            Ok(set(record.without_recovery()?))
+        }
+        (Goal::DeclineRecovery, Some(_)) => Ok(decline(cluster.lost_recovery_key())),
     }
+}
+
+fn decline(lost: Option<u64>) -> KeyStep {
+    lost.map_or(KeyStep::Done, |key| {
+        KeyStep::Propose(Request::put_referrer(declined(key), Vec::new()))
+    })
 }
 
 fn set(record: LockRecord) -> KeyStep {
@@ -189,7 +208,7 @@ fn leak(record: &LockRecord, new: &NewKey) -> Step {
     Ok(KeyStep::Propose(Request::replace_unlock_key(record.with_key(&new.key)?.with_leak())))
 }
 
-fn enroll(cluster: &Cluster, facts: &Facts<'_>, record: &LockRecord, card: &RecoveryCard) -> Step {
+fn enroll(cluster: &Cluster, record: &LockRecord, card: &RecoveryCard) -> Step {
     let (next, is_exposed) = (record.with_recovery(card)?, cluster.recovery_is_exposed());
     let is_enrolled = next.same_recovery(record);
     if is_enrolled && is_exposed || cluster.keys.check_recovery(&next).is_err() {
@@ -197,9 +216,8 @@ fn enroll(cluster: &Cluster, facts: &Facts<'_>, record: &LockRecord, card: &Reco
     }
     Ok(if is_enrolled {
         KeyStep::Done
-    } else if is_exposed && (cluster.all_locked() || facts.has_exposed_attachment) {
-        // The old key goes first, because it could read the new one's card. While the call has to wait, the key stays, so
-        // that its duty brings the caller back. But the wait for an attachment ends only with a later duty.
+    } else if is_exposed {
+        // The old key goes first, because it could read the new one's card.
         set(record.without_recovery()?)
     } else if !cluster.all_locked() {
         // Their logs would store the card under an exposed DEK.

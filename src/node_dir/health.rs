@@ -25,6 +25,7 @@ use super::problem::Problem;
 /// | `provider_outdated` | [`Alert::Stale`] or [`Alert::Renewal`] | none |
 /// | `anchor_failed`, `rotation_failed`, `maintenance_failed` | [`Alert::Anchor`], [`Alert::Rotation`], [`Alert::Maintenance`] | none |
 /// | `action_pending` | a manager's duty; without a manager, an exposed or unconfirmed key | none |
+/// | `recovery_key_lost` | a manager's duty to enroll a recovery key, which is no `action_pending` | none |
 ///
 /// An alert's problem lasts until the next attempt, [`NodeDir::check`] or [`NodeDir::enroll`] succeeds. The need for a
 /// restart outlasts the stop, and ends when the next start begins.

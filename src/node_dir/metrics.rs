@@ -67,7 +67,10 @@ pub(super) fn samples(record: &Record, problems: &[(Problem, String)]) -> Vec<Sa
         Sample::new(READY, !has(&Problem::prevents_requests)),
         Sample::new(NEEDS_RESTART, has(&Problem::needs_restart)),
     ];
-    for (kind, label) in Problem::ALL {
+    // A 0 for the recovery key ends its alert, so only a node that knows may send one.
+    let is_known =
+        |(kind, _): &(Problem, _)| *kind != Problem::RecoveryKeyLost || record.knows_duties();
+    for (kind, label) in Problem::ALL.into_iter().filter(is_known) {
         all.push(Sample::new(PROBLEM, has(&|it| it == kind)).with("kind", label));
     }
     // Providers with one name share a series.

@@ -25,10 +25,14 @@ impl NodeDir {
         self.note(|it| it.manager.get_or_insert_default().has_leader = Some((Instant::now(), has)));
     }
 
-    /// Records the texts of the manager's duties. It is public for `nodeseal-raft`.
+    /// Records the texts of the manager's duties. The one that asks for a recovery key is apart, because no change is
+    /// unfinished then. It is public for `nodeseal-raft`.
     #[doc(hidden)]
-    pub fn note_duties(&self, texts: Vec<String>) {
-        self.note(|it| it.manager.get_or_insert_default().duties = Some((Instant::now(), texts)));
+    pub fn note_duties(&self, texts: Vec<String>, enroll: Option<String>) {
+        self.note(|it| {
+            let manager = it.manager.get_or_insert_default();
+            (manager.duties, manager.enroll) = (Some((Instant::now(), texts)), enroll);
+        });
     }
 
     /// Records that the manager's maintenance has succeeded, or the alert for its failure. It is public for `nodeseal-raft`.

@@ -16,11 +16,12 @@ pub(super) enum Problem {
     RotationFailed,
     MaintenanceFailed,
     ActionPending,
+    RecoveryKeyLost,
 }
 
 impl Problem {
     /// Each kind with its label, in the order of the variants.
-    pub(super) const ALL: [(Self, &str); 13] = [
+    pub(super) const ALL: [(Self, &str); 14] = [
         (Self::RaftStopped, "raft_stopped"),
         (Self::WriteFailed, "write_failed"),
         (Self::Closed, "closed"),
@@ -34,6 +35,7 @@ impl Problem {
         (Self::RotationFailed, "rotation_failed"),
         (Self::MaintenanceFailed, "maintenance_failed"),
         (Self::ActionPending, "action_pending"),
+        (Self::RecoveryKeyLost, "recovery_key_lost"),
     ];
 
     pub(super) const fn label(self) -> &'static str {

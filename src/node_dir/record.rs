@@ -56,6 +56,8 @@ pub(super) struct Look {
 pub(super) struct ManagerLook {
     pub(super) has_leader: Option<(Instant, bool)>,
     pub(super) duties: Option<(Instant, Vec<String>)>,
+    /// The text of the duty that asks for a recovery key.
+    pub(super) enroll: Option<String>,
 }
 
 impl Test {
@@ -123,6 +125,11 @@ impl Record {
         Some(confirm.into_iter().chain(exposed.iter().map(ToString::to_string)).collect())
     }
 
+    /// Returns `true` while a manager lists the cluster's duties.
+    pub(super) fn knows_duties(&self) -> bool {
+        self.open().and(self.manager.as_ref()).is_some_and(|it| it.duties.is_some())
+    }
+
     /// Returns the problems, the gravest first. An answer that is older than `patience` means that the node hangs.
     pub(super) fn problems(&self, patience: Duration) -> Vec<(Problem, String)> {
         let (open, manager) = (self.open(), self.manager.as_ref());
@@ -144,12 +151,14 @@ impl Record {
         let lock = lock.map(|_| (Problem::AutolockOff, Alert::Unlocked.to_string()));
         let failures = self.failures.iter().map(|(kind, why)| (*kind, why.clone()));
         let pending = self.pending().into_iter().flatten();
+        let enroll = open.and(manager).and_then(|it| it.enroll.clone());
         let mut all = Vec::from_iter(
             states
                 .chain(lock)
                 .chain(failures.filter(|(kind, _)| open.is_some() || kind.needs_restart()))
                 .chain(self.providers().filter_map(|(_, test)| test.problem))
-                .chain(pending.map(|action| (Problem::ActionPending, action))),
+                .chain(pending.map(|action| (Problem::ActionPending, action)))
+                .chain(enroll.map(|action| (Problem::RecoveryKeyLost, action))),
         );
         all.sort_by_key(|(kind, _)| *kind);
         all

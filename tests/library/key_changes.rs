@@ -8,7 +8,7 @@ use nodeseal::cluster::{
     Cluster, Command, Duty, KeyIntent, KeyRefusal, KeyStep, Labels, Replica, Request, TaskState,
 };
 use nodeseal::id::{NodeId, ServiceId, TaskId};
-use nodeseal::key::{Costs, Credential, DekId, Passphrase};
+use nodeseal::key::{Credential, DekId};
 use nodeseal::keyring::{Exposed, SlotKind};
 use nodeseal::seal::LogId;
 use nodeseal::store::{Change, Options};
@@ -231,38 +231,96 @@ fn replace_tls() -> Duty {
 fn an_exposed_recovery_key_goes_before_the_attachment_that_it_would_expose_again() {
     let it = Leaked::after(|node| attach(node, b"first"));
     assert_eq!(it.duties(), [Duty::ReplaceRecoveryKey, replace_tls()]);
-    assert_eq!((it.enroll(), it.duties()), ((false, [false, false]), vec![replace_tls()]));
+    assert_eq!(it.enroll(), (false, [false, false]));
+    assert_eq!(it.duties(), [replace_tls(), Duty::EnrollRecoveryKey]);
     attach(&it.node, b"second");
     assert_eq!((it.enroll(), it.duties()), ((true, [false, true]), vec![Duty::ChangeUnlockKey]));
 }
 
 #[test]
-fn a_recovery_key_stays_while_only_a_manager_that_is_down_holds_up_its_successor() {
-    for has_slot in [false, true] {
-        let it = Leaked::after(|node| {
-            node.add_manager("m2");
-            if has_slot {
-                let passphrase = Passphrase::new(b"correct horse"[..].into()).unwrap();
-                node.replica.keyring().add_passphrase(&passphrase, Costs::FLOOR).unwrap();
-            }
-        });
-        let down = NodeId::new("m2").unwrap();
-        let slot = has_slot.then_some(Duty::Replace(Exposed::Passphrases(1)));
-        let awaited = Duty::AwaitManagers(vec![down.clone()]);
-        let duties = [Some(Duty::ReplaceRecoveryKey), slot, Some(awaited)];
-        assert_eq!(it.enroll(), (false, [true, false]));
-        assert_eq!(it.duties(), Vec::from_iter(duties.into_iter().flatten()));
-        it.node.propose(Request::remove_node(down));
-        assert_eq!(it.enroll(), (true, [false, true]));
+fn an_exposed_recovery_key_goes_first_also_while_another_manager_holds_up_its_successor() {
+    let it = Leaked::after(|node| {
+        attach(node, b"first");
+        node.add_manager("m2");
+    });
+    let down = NodeId::new("m2").unwrap();
+    let awaited = || Duty::AwaitManagers(vec![down.clone()]);
+    assert_eq!(it.duties(), [Duty::ReplaceRecoveryKey, replace_tls(), awaited()]);
+    assert_eq!(it.enroll(), (false, [false, false]));
+    attach(&it.node, b"second");
+    assert_eq!(it.duties(), [awaited(), Duty::EnrollRecoveryKey]);
+    it.node.propose(Request::remove_node(down));
+    assert_eq!(it.enroll(), (true, [false, true]));
+}
+
+impl Node {
+    fn asks_for_recovery_key(&self) -> bool {
+        self.replica.duties(self.replica.store()).last() == Some(&Duty::EnrollRecoveryKey)
+    }
+
+    fn enroll_new(&self, held: &UnlockKey) {
+        self.change(&KeyIntent::enroll_recovery(&RecoveryKey::generate().unwrap().card(), held));
     }
 }
 
-/// A program may take the first duty of this manager, and enroll on the other, which would wait for ever.
 #[test]
-fn an_attachment_stays_first_while_another_manager_would_wait_for_it() {
-    let it = Leaked::after(|node| attach(node, b"first"));
-    it.node.add_manager("m2");
-    assert_eq!(it.duties(), [replace_tls(), Duty::ReplaceRecoveryKey]);
+fn a_lost_recovery_key_is_asked_for_until_the_operator_enrolls_or_declines() {
+    let Leaked { node, key, .. } = Leaked::after(|_| ());
+    // It covers no loss that is still to come.
+    node.change(&KeyIntent::decline_recovery());
+    let drop = KeyIntent::drop_recovery(&key);
+    for intent in [&drop, &drop, &KeyIntent::drop_recovery(&key)] {
+        node.change(intent);
+        assert!(node.asks_for_recovery_key());
+    }
+    let node = node.restart(Some(&key), Replica::open);
+    assert!(node.asks_for_recovery_key());
+    node.change(&KeyIntent::decline_recovery());
+    node.propose(Request::remove_node(NodeId::new("m1").unwrap()));
+    let [second, third] = keys();
+    node.change(&KeyIntent::leak(&second));
+    let node = node.restart(Some(&second), Replica::open);
+    assert!(!node.asks_for_recovery_key());
+
+    node.enroll_new(&second);
+    node.change(&KeyIntent::leak(&third));
+    node.change(&KeyIntent::drop_recovery(&third));
+    assert!(node.asks_for_recovery_key());
+    node.enroll_new(&third);
+    assert!(!node.asks_for_recovery_key());
+}
+
+#[test]
+fn dropping_a_recovery_key_declines_unless_it_has_leaked_or_the_lock_goes_with_it() {
+    let [key, second] = keys();
+    let node = Node::new(Some(&key));
+    assert!(!node.asks_for_recovery_key());
+    for (intent, asks) in
+        [(KeyIntent::drop_recovery(&key), false), (KeyIntent::drop_leaked_recovery(&key), true)]
+    {
+        node.enroll_new(&key);
+        node.change(&intent);
+        assert_eq!(node.asks_for_recovery_key(), asks);
+    }
+    node.enroll_new(&key);
+    node.change(&KeyIntent::unlock());
+    assert!(!node.asks_for_recovery_key());
+    node.change(&KeyIntent::lock(&second));
+    assert!(node.asks_for_recovery_key());
+}
+
+#[test]
+fn a_drop_that_a_leak_overtakes_does_not_decline() {
+    let [first, second] = keys();
+    let node = Node::new(Some(&first));
+    node.enroll_new(&first);
+    node.change(&KeyIntent::rotate(&second));
+    let drop = KeyIntent::drop_recovery(&second);
+    let step = node.replica.next_step(node.replica.store(), &drop).unwrap().unwrap();
+    assert!(matches!(step, KeyStep::Propose(_)));
+    node.propose(Request::set_lock(node.record().confirm().unwrap().with_leak()));
+    node.change(&drop);
+    assert!(node.asks_for_recovery_key());
 }
 
 #[test]
@@ -403,6 +461,19 @@ fn an_eviction_replaces_what_the_manager_knew() {
             node.change(&evict(&late, Some(&third), &[]));
         }
     }
+}
+
+#[test]
+fn a_key_file_that_is_ahead_of_its_log_lets_no_retired_key_in_beside_its_own() {
+    let [first, second, third] = keys();
+    let node = Node::new(Some(&first));
+    node.change(&KeyIntent::rotate(&second));
+    node.change(&KeyIntent::confirm(&second));
+    let ahead = node.record().with_key(&third).unwrap();
+    let _ = node.replica.keyring().reconcile(&ahead).unwrap();
+    let by_hand = Request::set_lock(ahead.with_pending(&first).unwrap());
+    let checked = node.replica.check_request(node.replica.store(), &by_hand).unwrap();
+    assert_eq!(checked, Err(KeyRefusal::RetiredKey));
 }
 
 #[test]

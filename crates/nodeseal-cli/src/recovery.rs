@@ -68,8 +68,19 @@ pub(crate) enum Recovery {
     },
     /// Removes the recovery key from an embedded store for good.
     ///
-    /// It and its shares then open only earlier backups, and it cannot be enrolled again.
+    /// It and its shares then open only earlier backups, and it cannot be enrolled again. If the key has leaked or was
+    /// exposed by a leak, `status` then asks for a new one.
     Drop {
+        /// The recovery key has leaked, and you have not declared that yet.
+        #[arg(long)]
+        leaked: bool,
+        #[command(flatten)]
+        data: Data,
+    },
+    /// Keeps an embedded store without a new recovery key, so that `status` stops asking for one.
+    ///
+    /// If the unlock key is then lost, so are the secrets. You can still enroll a recovery key later.
+    Decline {
         #[command(flatten)]
         data: Data,
     },
@@ -115,9 +126,10 @@ pub(crate) fn run(command: Recovery) -> Result<ExitCode> {
             to.target().save(&RecoveryKey::combine(&shares)?.to_text(), Home::AnyStore)?;
         }
         Recovery::Enroll { card, data } => {
-            return cluster::recovery(&data, Some(&stdio::card(&card)?));
+            return cluster::enroll_recovery(&data, &stdio::card(&card)?);
         }
-        Recovery::Drop { data } => return cluster::recovery(&data, None),
+        Recovery::Drop { leaked, data } => return cluster::drop_recovery(&data, leaked),
+        Recovery::Decline { data } => return cluster::decline_recovery(&data),
     }
     Ok(ExitCode::SUCCESS)
 }

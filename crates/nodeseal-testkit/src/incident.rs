@@ -324,7 +324,7 @@ impl<D: Driver> Scenario<D> {
             match duties.iter().find(|duty| !waits(duty)) {
                 None if duties.is_empty() => return,
                 None => self.step("maintain", Self::settle),
-                Some(Duty::ReplaceRecoveryKey) => self.enroll_recovery(),
+                Some(Duty::ReplaceRecoveryKey | Duty::EnrollRecoveryKey) => self.enroll_recovery(),
                 Some(Duty::ChangeUnlockKey) => {
                     let rotate = KeyIntent::rotate(&self.new_key());
                     self.change_keys("rotate", &rotate);

@@ -66,6 +66,8 @@ pub(crate) enum Command {
     Confirm { new_key_file: PathBuf },
     /// Declares a leak, and makes a new unlock key the only one, for good. Then see `duties`.
     Leak { new_key_file: PathBuf },
+    /// Removes a recovery key that a thief has enrolled, for good, and declines a new one.
+    DropRecovery { key_file: PathBuf },
     /// Replaces a node's TLS key, and revokes its old certificate for good.
     Renew { id: u64 },
     /// Revokes all certificates that a client or another operator has now, for good.

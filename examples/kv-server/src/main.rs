@@ -113,6 +113,9 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
         Command::Leak { new_key_file: it } => {
             order(Order::Leak(Secret::unlock_key(&it)?)).await.map(drop)
         }
+        Command::DropRecovery { key_file: it } => {
+            order(Order::DropRecovery(Secret::unlock_key(&it)?)).await.map(drop)
+        }
         Command::Renew { id } => {
             let remote = remote(Role::Operator)?;
             let node = nodes.iter().find(|it| it.id == id).ok_or("--nodes lacks this id")?;

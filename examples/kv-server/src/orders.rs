@@ -33,6 +33,7 @@ pub(crate) enum Order {
     Forget(u64),
     /// The name of a client or an operator, and the time before which its certificates are revoked.
     Revoke(String, u64),
+    DropRecovery(Secret),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -75,6 +76,11 @@ pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option
         Order::Rotate(key) => change(KeyIntent::rotate(&key.to_key()?)).await?,
         Order::Confirm(key) => change(KeyIntent::confirm(&key.to_key()?)).await?,
         Order::Leak(key) => change(KeyIntent::leak(&key.to_key()?)).await?,
+        Order::DropRecovery(key) => {
+            change(KeyIntent::drop_recovery(&key.to_key()?)).await?;
+            // This program enrolls none.
+            change(KeyIntent::decline_recovery()).await?;
+        }
         Order::Backup(path) => {
             let path = std::path::absolute(path)?;
             if !path.parent().is_some_and(Path::is_dir) {
@@ -154,6 +160,9 @@ fn advice(id: u64, duty: &Duty) -> String {
             format!("{duty}: kv-server new-key FILE, and kv-server rotate FILE")
         }
         Duty::ConfirmUnlockKey => format!("{duty}: kv-server confirm FILE"),
+        Duty::ReplaceRecoveryKey | Duty::EnrollRecoveryKey => {
+            "somebody has enrolled a recovery key, so pass the current unlock key to kv-server drop-recovery FILE".to_owned()
+        }
         Duty::AwaitManagers(nodes) => {
             let names = String::from_iter(nodes.iter().map(|node| format!(" {node}")));
             format!("wait for these nodes, and start or `remove` any that are down:{names}")

@@ -43,7 +43,10 @@ pub(super) enum Goal {
     Confirm(NewKey),
     Withdraw(Held),
     Leak { new: NewKey, slots: Option<Box<Slots>> },
-    Recovery { card: Option<RecoveryCard>, held: Held },
+    EnrollRecovery { card: RecoveryCard, held: Held },
+    // `unexposed` is the fingerprint of the key whose removal was proposed last, unless that key was exposed.
+    DropRecovery { held: Held, has_leaked: bool, unexposed: Mutex<Option<u64>> },
+    DeclineRecovery,
     // The state shows by `payload_key` that this eviction has replaced the previous one.
     Evict { node: NodeId, is_member: bool, new: Option<NewKey>, payload_key: PayloadKey },
 }
@@ -55,7 +58,8 @@ impl Goal {
             Self::Lock(new) | Self::Confirm(new) => Some(new),
             Self::Rotate { new, .. } | Self::Leak { new, .. } => Some(new),
             Self::Evict { new, .. } => new.as_ref(),
-            Self::Unlock | Self::Withdraw(_) | Self::Recovery { .. } => None,
+            Self::Unlock | Self::Withdraw(_) | Self::DeclineRecovery => None,
+            Self::EnrollRecovery { .. } | Self::DropRecovery { .. } => None,
         }
     }
 }
@@ -119,18 +123,40 @@ impl KeyIntent {
     /// Enrolls a recovery key in place of any other. `held` is the current or the pending unlock key.
     ///
     /// The key is enrolled only while no manager uses an exposed DEK or attachment, so repeat this after
-    /// [`KeyRefusal::Lagging`]. An exposed recovery key is removed first, and every manager must then follow that too. **The
-    /// cluster has no recovery key in between, and no duty says so.**
+    /// [`KeyRefusal::Lagging`]. An exposed recovery key is removed first, and every manager must then follow that too.
+    /// [`Duty::EnrollRecoveryKey`] is listed in between.
     ///
-    /// If this manager has an exposed attachment, the old key is removed at once, because its removal would expose a
-    /// replacement again. Otherwise it stays while other managers lag.
+    /// [`Duty::EnrollRecoveryKey`]: crate::cluster::Duty::EnrollRecoveryKey
     pub fn enroll_recovery(card: &RecoveryCard, held: &dyn Credential) -> Self {
-        Self::of(Goal::Recovery { card: Some(card.clone()), held: Held::of(held) })
+        Self::of(Goal::EnrollRecovery { card: card.clone(), held: Held::of(held) })
     }
 
     /// Removes the recovery key. `held` is the current or the pending unlock key.
+    ///
+    /// If a leak has exposed that key, a duty then asks for a new one. Otherwise this also [declines](Self::decline_recovery)
+    /// one. If it is interrupted before that, only this value or a clone still declines.
     pub fn drop_recovery(held: &dyn Credential) -> Self {
-        Self::of(Goal::Recovery { card: None, held: Held::of(held) })
+        Self::of(Goal::DropRecovery {
+            held: Held::of(held),
+            has_leaked: false,
+            unexposed: Mutex::default(),
+        })
+    }
+
+    /// Like [`KeyIntent::drop_recovery`], for a key whose leak you have not declared yet. A duty then asks for a new one.
+    pub fn drop_leaked_recovery(held: &dyn Credential) -> Self {
+        Self::of(Goal::DropRecovery {
+            held: Held::of(held),
+            has_leaked: true,
+            unexposed: Mutex::default(),
+        })
+    }
+
+    /// Ends [`Duty::EnrollRecoveryKey`](crate::cluster::Duty::EnrollRecoveryKey) without a new recovery key. **If the unlock
+    /// key is then lost, so is the data.** The duty returns if a later recovery key is lost. Without the duty, this changes
+    /// nothing.
+    pub fn decline_recovery() -> Self {
+        Self::of(Goal::DeclineRecovery)
     }
 
     /// Removes a manager with its tasks, and replaces the keys that it knew: declares a [leak](Self::leak) with `new`,
@@ -189,8 +215,9 @@ impl fmt::Debug for KeyIntent {
             Goal::Confirm(_) => "confirm",
             Goal::Withdraw(_) => "withdraw",
             Goal::Leak { .. } => "leak",
-            Goal::Recovery { card: Some(_), .. } => "enroll recovery",
-            Goal::Recovery { card: None, .. } => "drop recovery",
+            Goal::EnrollRecovery { .. } => "enroll recovery",
+            Goal::DropRecovery { .. } => "drop recovery",
+            Goal::DeclineRecovery => "decline recovery",
             Goal::Evict { .. } => "evict",
         };
         write!(f, "KeyIntent({goal})")

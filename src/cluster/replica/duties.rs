@@ -33,11 +33,7 @@ pub enum Duty {
     /// before the last change of the unlock key, or its thief can command the cluster and read the new keys. Nothing checks that.
     Replace(Exposed),
     /// Replace the cluster's recovery key, which is exposed and opens every manager. Remove it now, because that exposes
-    /// the slots and attachments again. **The cluster then has no recovery key, and no duty asks for one**: enroll a new one when
-    /// no duty is left.
-    ///
-    /// An attachment is listed before it if another manager has none to replace. Remove the recovery key first then too, or
-    /// the attachment has to be replaced twice.
+    /// the slots and attachments again. [`Duty::EnrollRecoveryKey`] then asks for a new one.
     ReplaceRecoveryKey,
     /// Change the unlock key. Those who could read a manager's log or key file can forge key files for this one.
     ///
@@ -56,6 +52,10 @@ pub enum Duty {
     AwaitManagers(Vec<NodeId>),
     /// Give these nodes new node keys. Their cards have leaked, with which a relay can forge assignments.
     ReplaceNodeKeys(Vec<NodeId>),
+    /// The cluster has had a recovery key, and has none, as after a leak or a restore under a new key.
+    /// [Enroll](crate::cluster::KeyIntent::enroll_recovery) one, or [decline](crate::cluster::KeyIntent::decline_recovery).
+    /// This duty is always the last.
+    EnrollRecoveryKey,
 }
 
 impl fmt::Display for Duty {
@@ -70,9 +70,10 @@ impl fmt::Display for Duty {
                 ("a leaked unlock key is in use: declare a leak with a new key", &[])
             }
             Self::ConfirmUnlockKey => ("confirm the pending unlock key", &[]),
-            Self::ReplaceRecoveryKey => (
-                "remove the recovery key, which is exposed: the cluster then has no recovery key, so \
-                 enroll a new one when no other action is pending",
+            Self::ReplaceRecoveryKey => ("remove the recovery key, which is exposed", &[]),
+            Self::EnrollRecoveryKey => (
+                "the cluster has had a recovery key, and has none: when no other action is pending, \
+                 enroll a new one, or decline",
                 &[],
             ),
             Self::Maintain => ("run this manager's maintenance", &[]),
@@ -182,12 +183,8 @@ impl Cluster {
             Exposed::Passphrases(_) | Exposed::Provider(_) | Exposed::EarlierDeks => true,
         });
         // The removal of an exposed recovery key exposes slots and attachments again, so they follow it.
-        let (before, after): (Vec<_>, _) = own.partition(|exposed| match exposed {
-            _ if is_stuck => true,
-            // The caller may enroll the recovery key on that manager, which waits for this attachment and removes nothing.
-            Exposed::Attachment(_) => self.another_is_locked(me),
-            other => *other == Exposed::EarlierDeks,
-        });
+        let (before, after): (Vec<_>, _) =
+            own.partition(|exposed| is_stuck || *exposed == Exposed::EarlierDeks);
         let replace = |own: Vec<_>| own.into_iter().map(|own| (true, Duty::Replace(own)));
         let recovery = [
             (is_stuck, Duty::ChangeUnlockKey),
@@ -199,6 +196,7 @@ impl Cluster {
             (!is_stuck && task == Some(UnlockKeyTask::Change), Duty::ChangeUnlockKey),
             (!lagging.is_empty(), Duty::AwaitManagers(lagging)),
             (!cards.is_empty(), Duty::ReplaceNodeKeys(cards)),
+            (self.lost_recovery_key().is_some(), Duty::EnrollRecoveryKey),
         ];
         let all = first
             .into_iter()
@@ -207,12 +205,6 @@ impl Cluster {
             .chain(replace(after))
             .chain(last);
         all.filter_map(|(is_due, duty)| is_due.then_some(duty)).collect()
-    }
-
-    /// Returns `true` if another manager has followed the lock record, and has no exposed DEK or attachment.
-    fn another_is_locked(&self, me: &NodeId) -> bool {
-        let mut others = self.nodes.values().filter(|node| node.keys.is_some() && node.id != *me);
-        others.any(|node| self.not_locked().all(|id| *id != node.id))
     }
 
     /// Returns the other managers that lag for another reason than the cluster's recovery key.
@@ -239,6 +231,6 @@ impl Cluster {
 }
 
 /// Returns `true` for an attachment that the maintenance does not replace.
-pub(super) fn is_callers_attachment(exposed: &Exposed) -> bool {
+fn is_callers_attachment(exposed: &Exposed) -> bool {
     matches!(exposed, Exposed::Attachment(name) if name != audit::KEY)
 }

@@ -1,13 +1,14 @@
 //! Changes of the cluster's keys, as one node carries them out.
 
-use super::duties::is_callers_attachment;
 use super::{Replica, audit};
 use crate::audit::{Action, Sink};
+use crate::cluster::notes::unlock_cards;
 use crate::cluster::procedure::{self, Facts};
 use crate::cluster::{Cluster, KeyIntent, KeyRefusal, KeyStep, Request, Unopened};
 use crate::error::{Error, Misuse, Result};
 use crate::fs;
-use crate::keyring::{SlotStatus, Way};
+use crate::key::Card;
+use crate::keyring::{Exposed, SlotStatus, Way};
 use crate::store::Store;
 
 /// The number of consecutive rounds of maintenance that concurrent changes can explain.
@@ -74,12 +75,7 @@ impl<L> Replica<L> {
             held: &held,
             is_held_back: self.is_held_back(&view),
             is_unsettled: self.is_unsettled(&view, true),
-            has_exposed_attachment: self
-                .keyring
-                .status()
-                .exposed()
-                .iter()
-                .any(is_callers_attachment),
+            has_exposed_recovery: self.keyring.status().exposed().contains(&Exposed::RecoveryKey),
         };
         let step = procedure::next_step(&view, &facts, intent)?;
         match (&step, intent.leaked_slots()) {
@@ -152,8 +148,9 @@ impl<L> Replica<L> {
         self.keyring.shared().check_process()?;
         let (held, view) = (self.keyring.lock_record(), self.view_with(store));
         // The key file has these keys already, and would follow no other record until the cluster adopts them.
-        let adopts =
-            matches!(request, Request::SetLock { record, .. } if record.same_current(&held));
+        let is_held = |card: &Card| unlock_cards(&held).iter().any(|it| it.same(card));
+        let adopts = matches!(request, Request::SetLock { record, .. }
+            if record.same_current(&held) && unlock_cards(record).into_iter().all(is_held));
         Ok(if adopts && view.is_behind(&held) { Ok(()) } else { procedure::check(&view, request) })
     }
 

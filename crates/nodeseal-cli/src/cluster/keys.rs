@@ -170,8 +170,9 @@ pub(super) fn enroll(session: &mut Session, card: &RecoveryCard) -> Result<ExitC
     enrolled
 }
 
-pub(super) fn drop_recovery(session: &mut Session) -> Result<ExitCode> {
-    let intent = KeyIntent::drop_recovery(session.credential()?);
+pub(super) fn drop_recovery(session: &mut Session, leaked: bool) -> Result<ExitCode> {
+    let drop = if leaked { KeyIntent::drop_leaked_recovery } else { KeyIntent::drop_recovery };
+    let intent = drop(session.credential()?);
     // If only the key file had one, an earlier attempt was interrupted.
     if !session.had_recovery && !has(session, LockRecord::has_recovery) {
         return Err(Failure::Refused(
@@ -180,6 +181,15 @@ pub(super) fn drop_recovery(session: &mut Session) -> Result<ExitCode> {
         ));
     }
     change(session, &intent).inspect(|_| tell_revoked("removed the"))
+}
+
+pub(super) fn decline_recovery(session: &mut Session) -> Result<ExitCode> {
+    if !session.duties().contains(&Duty::EnrollRecoveryKey) {
+        let why = "nothing asks for a recovery key; to remove one, run `recovery drop`";
+        return Err(Failure::Refused(why.to_owned()));
+    }
+    change(session, &KeyIntent::decline_recovery())
+        .inspect(|_| tell!("the store stays without a recovery key"))
 }
 
 fn tell_revoked(how: &str) {

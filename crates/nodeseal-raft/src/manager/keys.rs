@@ -90,7 +90,7 @@ impl<E: Consensus> Manager<E> {
     /// can only count the reports: the id is then `unknown`, and the report of a manager that has left the raft group
     /// counts until you remove its node.
     ///
-    /// The last duty is [`Duty::Maintain`], until the entries that hold replaced keys are purged. That takes a snapshot, for
+    /// A change ends with [`Duty::Maintain`], until the entries that hold replaced keys are purged. That takes a snapshot, for
     /// which a full disk must first get room. A manager from an adapter's `open` or `open_with` does this duty by itself. On
     /// any other, **it stays until you call [`Manager::maintain`]**, perhaps more than once.
     ///
@@ -104,10 +104,12 @@ impl<E: Consensus> Manager<E> {
             Ok((replica.duties(store), replica.replaced_keys_end(store).is_some()))
         });
         let (mut duties, is_unpurged) = found.await?;
+        let enroll = duties.pop_if(|last| *last == Duty::EnrollRecoveryKey);
         members.add_to(&mut duties)?;
         if duties.is_empty() && is_unpurged {
             duties.push(Duty::Maintain);
         }
+        duties.extend(enroll);
         Ok(duties)
     }
 

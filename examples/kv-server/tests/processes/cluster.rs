@@ -336,7 +336,9 @@ impl Cluster {
         until(|| {
             let duties = self.repeat("duties");
             let named = duties.lines().filter_map(|line| Some(line.rsplit_once("kv-server ")?.1));
-            let Some(command) = named.min_by_key(|it| !it.starts_with("renew")) else {
+            let Some(command) =
+                named.min_by_key(|it| !it.starts_with("renew") && !it.starts_with("drop"))
+            else {
                 return duties.matches("nothing is pending").count() == self.members().len();
             };
             before(self, command);

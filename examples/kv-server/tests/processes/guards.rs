@@ -37,6 +37,26 @@ fn a_caller_without_a_certificate_of_the_ca_is_refused() {
 }
 
 #[test]
+fn a_thiefs_recovery_key_goes_with_the_leak() {
+    let mut cluster = Cluster::of(1);
+    let key = UnlockKey::from_saved(&cluster.read("key.0")).unwrap();
+    let stolen = nodeseal::RecoveryKey::generate().unwrap();
+    let record = LockRecord::locked(0, &key).with_recovery(&stolen.card()).unwrap();
+    let command = ClusterCommand::new("thief", ClusterRequest::set_lock(record)).unwrap();
+    cluster.as_peer(1, 1).exchange(&postcard::to_stdvec(&(2_u8, command)).unwrap()).unwrap();
+    let has = |cluster: &Cluster, count: u8| {
+        let line = format!("nodeseal_recovery_keys{{scope=\"cluster\"}} {count}");
+        http(&cluster.probes(1), "/metrics").unwrap().1.contains(&line)
+    };
+    crate::until(|| has(&cluster, 1));
+    let key = cluster.new_key();
+    cluster.repeat(&format!("leak {key}"));
+    assert!(cluster.do_duties(|_, _| ()).contains(&"drop-recovery FILE".to_owned()));
+    crate::until(|| has(&cluster, 0));
+    cluster.verify();
+}
+
+#[test]
 fn neither_a_client_nor_an_operator_can_send_a_key_command() {
     let mut cluster = Cluster::of(1);
     let (before, key) = (lock_version(&cluster), UnlockKey::generate().unwrap());

@@ -253,8 +253,10 @@ fn bytes_to_reseal(health: &Health) -> u64 {
 fn gravest_problem(health: &Health) -> Option<String> {
     let problems = health.to_string();
     // Each problem begins with its kind, and the gravest comes first.
-    let is_failure =
-        |line: &&str| line.split_once(':').is_some_and(|(kind, _)| kind != "action_pending");
+    let is_failure = |line: &&str| {
+        line.split_once(':')
+            .is_some_and(|(kind, _)| !matches!(kind, "action_pending" | "recovery_key_lost"))
+    };
     problems.lines().find(is_failure).map(str::to_owned)
 }
 

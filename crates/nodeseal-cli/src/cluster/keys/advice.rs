@@ -39,9 +39,11 @@ pub(super) fn duty(duty: &Duty) -> String {
             "the unlock key was set while the store held exposed keys: change it once more with `unlock-key rotate`"
         }
         Duty::ReplaceRecoveryKey => {
-            "the recovery key was exposed, too, and still opens the store: run `recovery drop` now, \
-             after which the store has no recovery key, or replace it with `recovery new`, \
-             `recovery card` and `recovery enroll`"
+            "the recovery key was exposed, too, and still opens the store: run `recovery drop` now"
+        }
+        Duty::EnrollRecoveryKey => {
+            "the store has had a recovery key, and has none: when nothing else is due, run `recovery new`, \
+             `recovery card` and `recovery enroll`, or else `recovery decline`"
         }
         Duty::DeclareLeak => "the unlock key has leaked: run `unlock-key rotate --leaked --to FILE`",
         Duty::BeginIncarnation => {

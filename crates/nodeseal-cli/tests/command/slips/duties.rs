@@ -93,6 +93,34 @@ fn a_corrupted_audit_file_neither_keeps_a_recovery_key_nor_hides_its_use() {
 }
 
 #[test]
+fn status_asks_for_a_recovery_key_that_a_leak_has_taken_until_the_operator_declines() {
+    let place = Place::locked();
+    let asks = |key: &str| {
+        place
+            .ok(&format!("status --json --unlock-key-file {key}"))
+            .contains("\"enroll-recovery-key\"")
+    };
+    let enroll = |name: &str| {
+        place.ok(&format!("recovery new --to {name}"));
+        place.ok(&format!("recovery card --recovery-key-file {name} --to {name}.card"));
+        place.ok(&format!("recovery enroll {name}.card --unlock-key-file key"));
+    };
+    assert_eq!(place.code("recovery decline --unlock-key-file key"), 1);
+    for (name, flag) in [("a", ""), ("b", " --leaked")] {
+        enroll(name);
+        place.ok(&format!("recovery drop --unlock-key-file key{flag}"));
+        assert_eq!(asks("key"), !flag.is_empty());
+    }
+    enroll("c");
+    assert!(!asks("key"));
+    place.ok("unlock-key rotate --leaked --to second --unlock-key-file key");
+    place.ok("recovery drop --unlock-key-file second");
+    assert!(asks("second"));
+    place.ok("recovery decline --unlock-key-file second");
+    assert!(!asks("second"));
+}
+
+#[test]
 fn a_rotation_of_the_payload_key_leaves_no_duty() {
     let place = Place::locked();
     place.write("payload", b"payload");

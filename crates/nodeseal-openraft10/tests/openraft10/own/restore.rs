@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use nodeseal::cluster::{KeyIntent, KeyRefusal};
+use nodeseal::cluster::{Duty, KeyIntent, KeyRefusal};
 use nodeseal::fs::Fs;
 use nodeseal::store::{StoreBackup, VerifiedBackup};
 use nodeseal::{Misuse, RecoveryKey};
@@ -58,6 +58,10 @@ fn a_restore_under_a_new_key_has_every_row_and_no_earlier_key() {
 
         restore(&mut group, open(&disk, &recovery));
         assert!(group.opened_by(&recovery).is_empty());
+        // The joiners know of the loss too.
+        assert_eq!(group.settle(), [1, 2, 3].map(|id| (id, Duty::EnrollRecoveryKey)));
+        group.change(&KeyIntent::decline_recovery());
+        assert_eq!(group.settle(), []);
         let payload_keys = group.on(1, |node| node.synced()).payload_keys();
         assert!(payload_keys[0].version > before.payload_key().unwrap().version());
         for key in [&leaked, &current] {

@@ -114,7 +114,7 @@ fn it_does_not_replace_a_first_lock_that_its_key_file_has_yet_to_follow() {
         held: &held,
         is_held_back: false,
         is_unsettled: true,
-        has_exposed_attachment: false,
+        has_exposed_recovery: false,
     };
     let step = next_step(&then(&first(), LockRecord::renewed), &facts, &KeyIntent::lock(&key(2)));
     assert_eq!(step.unwrap().err(), Some(KeyRefusal::AlreadyLocked));

@@ -172,6 +172,18 @@ macro_rules! health {
                 if first == Duty::Maintain {
                     continue;
                 }
+                if first == Duty::EnrollRecoveryKey {
+                    // The leak has ended, so no action counts as pending.
+                    until(async || {
+                        dir.health().to_string() == format!("recovery_key_lost: {first}")
+                    })
+                    .await;
+                    assert_eq!(value(dir, "nodeseal_pending_actions", ""), Some(0.0));
+                    assert!(!manager.view().lock_record().unwrap().has_recovery());
+                    change(KeyIntent::decline_recovery()).await;
+                    done += 1;
+                    continue;
+                }
                 let line = format!("action_pending: {first}");
                 until(async || dir.health().to_string().starts_with(&line)).await;
                 assert!(dir.health().is_ready());
@@ -187,7 +199,7 @@ macro_rules! health {
                 }
                 done += 1;
             }
-            assert_eq!(done, 4);
+            assert_eq!(done, 5);
             well(&group.dirs).await;
             assert_eq!(value(dir, "nodeseal_pending_actions", ""), Some(0.0));
             let version = manager.view().lock_record().unwrap().version();
