@@ -185,8 +185,7 @@ impl<N: NodeId, M: Data, D: Data> Import<N, M, D> {
     /// Fails with `InvalidInput` if an entry is missing or repeated, or is of another history than the one before it or
     /// the snapshot. Also fails like [`Log::append`](crate::Log::append).
     pub fn append(&mut self, entries: impl IntoIterator<Item = Entry<N, M, D>>) -> io::Result<()> {
-        let store = self.take()?;
-        let mut encoder = Encoder::new(self.encoding, &store);
+        let (store, mut encoder) = (self.take()?, Encoder::new(self.encoding));
         for entry in entries {
             if self.is_covered(&entry.id)? {
                 continue;

@@ -42,8 +42,9 @@ openraft::declare_raft_types!(
     pub(crate) Types: D = Command, R = Reply<()>, AsyncRuntime = TokioRuntime
 );
 
-/// A snapshot in JSON begins with this. The earlier ones, in postcard, begin with a count, which is never written so.
-const NAMED: &[u8] = b"\x80\0kv-server 2\n";
+/// A snapshot in JSON begins with this. The earlier ones, in postcard, begin with a count, which has at most ten bytes. So
+/// an earlier version refuses it too.
+const NAMED: &[u8] = b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\xffkv-server 2\n";
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -123,5 +124,20 @@ impl Application for Rows {
         self.revoked.add(&state.cutoffs).map_err(io::Error::other)?;
         *self.lock() = state;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_earlier_version_refuses_a_snapshot_of_any_size() {
+        for count in [0, 10, 1000] {
+            let values = (0..count).map(|n| (format!("name-{n}"), format!("value-{n}"))).collect();
+            let mut bytes = Vec::new();
+            Rows::save(State { values, cutoffs: Cutoffs::new() }, &mut bytes).unwrap();
+            assert!(postcard::from_bytes::<(BTreeMap<String, String>, Cutoffs)>(&bytes).is_err());
+        }
     }
 }

@@ -10,7 +10,7 @@ use nodeseal::secret::SecretBytes;
 use nodeseal::store::Change;
 
 use super::{Log, Recent};
-use crate::format::{Encoding, Entry, LeaderId, LogId, Payload, TypeCheck};
+use crate::format::{Encoding, Entry, LeaderId, LogId, Payload};
 use crate::{Data, NodeId, io_error, state};
 
 impl<N: NodeId> Log<N> {
@@ -32,8 +32,7 @@ impl<N: NodeId> Log<N> {
     ) -> io::Result<()> {
         let encoding = Encoding::of(self.threads.store())?;
         let (mut change, mut first) = (self.threads.store().change(), u64::MAX);
-        let (mut encoder, mut batch) =
-            (Encoder::new(encoding, self.threads.store()), Recent::default());
+        let (mut encoder, mut batch) = (Encoder::new(encoding), Recent::default());
         for mut entry in entries {
             let read = encoder.encode(&entry)?;
             if let Some(guard) = self.threads.guard().get()
@@ -107,15 +106,14 @@ impl<N: NodeId> Log<N> {
 /// Encodes the entries of one batch.
 pub(crate) struct Encoder<N> {
     encoding: Encoding,
-    check: TypeCheck,
     bytes: SecretBytes,
     /// The last entry's leader, whose era takes a hash.
     known: Option<(LeaderId<N>, Era)>,
 }
 
 impl<N: NodeId> Encoder<N> {
-    pub(crate) fn new(encoding: Encoding, store: &Store) -> Self {
-        Self { encoding, check: TypeCheck::of(store), bytes: SecretBytes::new(), known: None }
+    pub(crate) const fn new(encoding: Encoding) -> Self {
+        Self { encoding, bytes: SecretBytes::new(), known: None }
     }
 
     /// Adds an entry to `change`, unless it would not decode again. Returns its id and its bytes.
@@ -130,7 +128,7 @@ impl<N: NodeId> Encoder<N> {
 
     /// Encodes an entry, and returns what it decodes to.
     fn encode<M: Data, D: Data>(&mut self, entry: &Entry<N, M, D>) -> io::Result<Entry<N, M, D>> {
-        Ok(entry.round_trip(self.encoding, self.check, &mut self.bytes)?)
+        Ok(entry.round_trip(self.encoding, &mut self.bytes)?)
     }
 
     fn push_encoded(

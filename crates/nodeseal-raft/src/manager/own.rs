@@ -7,7 +7,7 @@ use nodeseal::secret::SecretBytes;
 
 use super::Manager;
 use crate::Data;
-use crate::format::{Encoding, Entry, FormatError, LeaderId, LogId, Payload, TypeCheck, ValueKind};
+use crate::format::{Encoding, Entry, FormatError, LeaderId, LogId, Payload, ValueKind};
 use crate::guard::Commands;
 
 /// The size of an entry from which its command is refused, in bytes. The store takes 64 MiB. But an entry that does not
@@ -44,9 +44,8 @@ impl<E> Manager<E> {
         })?;
         let id = LogId::<()> { leader: LeaderId { term: 0, node: None }, index: 0 };
         let entry = Entry::<_, (), _> { id, payload: Payload::Normal(command) };
-        let (store, mut bytes) = (self.replica.store(), SecretBytes::new());
-        let read = entry.round_trip(Encoding::of(store)?, TypeCheck::of(store), &mut bytes);
-        let read = read.map_err(|error| refused(error.into()))?;
+        let (encoding, mut bytes) = (Encoding::of(self.replica.store())?, SecretBytes::new());
+        let read = entry.round_trip(encoding, &mut bytes).map_err(|error| refused(error.into()))?;
         match (entry.payload, read.payload, bytes.len()) {
             (_, _, len @ TOO_LARGE..) => Err(refused(
                 FormatError::TooLarge { what: ValueKind::Command, len, max: TOO_LARGE - 1 }.into(),

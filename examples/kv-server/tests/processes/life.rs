@@ -169,6 +169,26 @@ fn a_restore_has_every_write_from_before_the_backup_and_refuses_the_old_nodes() 
     cluster.verify();
 }
 
+/// `tests/data/a522161b/README.md` describes the fixture.
+#[test]
+fn a_backup_of_0_1_5_restores_its_snapshot_and_its_log() {
+    let mut cluster = Cluster::of(1);
+    cluster.kill(1);
+    std::fs::write(cluster.path("old.backup"), include_bytes!("../data/a522161b/backup")).unwrap();
+    std::fs::write(cluster.path("old.key"), include_bytes!("../data/a522161b/unlock-key")).unwrap();
+    let key = cluster.new_key();
+    cluster.create(4, &format!("restore {} old.backup old.key {key}", cluster.front(4)));
+    let rows = [("first", "in the snapshot"), ("second", "in the log")];
+    *cluster.client.acknowledged.lock().unwrap() =
+        rows.map(|(name, value)| (name.into(), value.into())).into();
+    *cluster.client.members.lock().unwrap() = vec![4];
+    cluster.start(4);
+    cluster.await_writes();
+    // The snapshot has the revocation of this id.
+    cluster.assert_fails("invite 2", b"", " id ");
+    cluster.verify();
+}
+
 #[test]
 fn a_node_that_never_joins_is_a_duty_until_it_is_removed() {
     let mut cluster = Cluster::of(1);
