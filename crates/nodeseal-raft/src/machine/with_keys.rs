@@ -13,7 +13,7 @@ use super::both_parts::{check, cluster_part, save};
 use super::{
     Application, AsyncReplica, ClusterCommand, Machine, Reply, SnapshotBuilder, last_index,
 };
-use crate::format::{Encoding, Entry, LeaderId, LogId, Payload, SnapshotMeta, TypeCheck, parts};
+use crate::format::{Encoding, Entry, LeaderId, LogId, Payload, SnapshotMeta, parts};
 use crate::guard::Commands;
 use crate::{Data, Log, NodeId, Snapshot, Transfer};
 
@@ -145,7 +145,7 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
         let id = LogId::<N> { leader: LeaderId { term: 0, node: None }, index: 0 };
         let payload = Payload::<N, M, A::Command>::Normal(ClusterCommand::default().into());
         match (Entry { id, payload })
-            .round_trip(encoding, TypeCheck::On, &mut SecretBytes::new())
+            .round_trip(encoding, &mut SecretBytes::new())
             .map(|it| it.payload)
         {
             Ok(Payload::Normal(command)) if A::cluster_command(&command).is_some() => Ok(()),
