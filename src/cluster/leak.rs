@@ -82,7 +82,8 @@ pub enum LeakFinding {
         /// The version's number.
         version: u64,
     },
-    /// Step: remove the leaked recovery key, before it can read the next unlock key's card.
+    /// Step: remove the leaked recovery key, before it can read the next unlock key's card. Use
+    /// [`KeyIntent::drop_leaked_recovery`](super::KeyIntent::drop_leaked_recovery), so that a duty asks for a new one.
     DropRecoveryKey,
     /// Step: lock the cluster.
     Lock,

@@ -248,7 +248,7 @@ fn an_exposed_recovery_key_goes_first_also_while_another_manager_holds_up_its_su
     assert_eq!(it.duties(), [Duty::ReplaceRecoveryKey, replace_tls(), awaited()]);
     assert_eq!(it.enroll(), (false, [false, false]));
     attach(&it.node, b"second");
-    assert_eq!(it.duties(), [awaited(), Duty::EnrollRecoveryKey]);
+    assert_eq!(it.duties(), [Duty::Maintain, awaited(), Duty::EnrollRecoveryKey]);
     it.node.propose(Request::remove_node(down));
     assert_eq!(it.enroll(), (true, [false, true]));
 }

@@ -71,6 +71,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("recovery combine @/pages/share-1.txt @/pages/share-2.txt --to @/new", ""),
     ("recovery enroll @/card", ""),
     ("recovery drop", ""),
+    ("recovery decline", ""),
     ("status", ""),
     ("plan leak --what disk --at NOW", ""),
     ("backup @/backup", ""),
@@ -159,7 +160,7 @@ impl Made {
         let line = line.replace('@', dir).replace("TASK", &self.task);
         let line = line.replace("NOW", &nodeseal::time::Time::now().to_string());
         let mut words: Vec<String> = line.split(' ').map(str::to_owned).collect();
-        if words[0] == "recovery" && !["enroll", "drop"].contains(&&*words[1]) {
+        if words[0] == "recovery" && !["enroll", "drop", "decline"].contains(&&*words[1]) {
             return words; // offline
         }
         let new = words[0] == "init" && dir != self.path("base").to_str().unwrap();
@@ -222,6 +223,8 @@ impl Made {
             self.ok(&dir, "remove-lock", "");
         } else if line.starts_with("unlock-key rotate --to") {
             self.ok(&dir, "unlock-key withdraw", "");
+        } else if line == "recovery decline" {
+            self.ok(&dir, "recovery drop --leaked", "");
         } else if line.starts_with("unlock-method") && !line.contains(" add ") {
             self.ok(&dir, "unlock-method add passphrase", "a long phrase");
         }

@@ -78,6 +78,7 @@ impl Keys {
         // In this order, so that a report which arrives in between is judged by one of the two.
         let mut silent = self.silent();
         let mut duties = self.replica.duties(&self.store);
+        let enroll = duties.pop_if(|last| *last == Duty::EnrollRecoveryKey);
         let me = self.replica.keyring().identity().node_id();
         if silent.remove(me) && !duties.contains(&Duty::Maintain) {
             duties.push(Duty::Maintain);
@@ -87,6 +88,7 @@ impl Keys {
             _ if silent.is_empty() => {}
             _ => duties.push(Duty::AwaitManagers(Vec::from_iter(silent))),
         }
+        duties.extend(enroll);
         duties
     }
 

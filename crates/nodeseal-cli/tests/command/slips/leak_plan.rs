@@ -82,6 +82,10 @@ impl Operator {
         let (code, steps) = self.plan(what, at);
         steps.iter().for_each(|step| self.take(step));
         self.0.shell(&format!("test -z \"$(grep -rl {LEAKED} w?)\"; cmp fresh w2/*/db"));
+        if steps.iter().any(|step| step.starts_with("recovery drop")) {
+            // This fails unless `status` asks for a new recovery key.
+            self.ok("recovery decline");
+        }
         let status = self.0.json(&self.with_key("status --json"));
         assert!(
             ["due", "duties", "exposed"].iter().all(|it| status[it][0].is_null()),

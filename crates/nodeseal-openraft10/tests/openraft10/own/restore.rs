@@ -19,6 +19,7 @@ pub fn open(disk: &SimFs, key: &impl Credential) -> VerifiedBackup {
 
 /// Replaces the cluster with a restored one under a new key, whose nodes have the ids of the old ones.
 fn restore(group: &mut Group, backup: VerifiedBackup) {
+    let had_recovery = backup.keyring().lock_record().has_recovery();
     let (key, disk) = (group.next_key(), SimFs::new());
     let audit_key = group.up.values().next().unwrap().0.attachment("audit-key").unwrap();
     Vec::from_iter(group.up.keys().copied()).into_iter().for_each(|id| group.stop(id));
@@ -27,6 +28,13 @@ fn restore(group: &mut Group, backup: VerifiedBackup) {
     let (store, _) = group.engine.restore(backup, Some(&key), 1, &home).unwrap();
     group.run(1, store, disk);
     (2..=3).for_each(|id| group.join(id, true));
+    if had_recovery {
+        // The joiners know of the loss too.
+        let asking =
+            group.settle().into_iter().filter(|(_, duty)| *duty == Duty::EnrollRecoveryKey);
+        assert_eq!(Vec::from_iter(asking.map(|(id, _)| id)), [1, 2, 3]);
+        group.change(&KeyIntent::decline_recovery());
+    }
     group.judge();
     assert_eq!(group.opened_by(&key), [1, 2, 3]);
     for (id, (keyring, _)) in &group.up {
@@ -58,10 +66,6 @@ fn a_restore_under_a_new_key_has_every_row_and_no_earlier_key() {
 
         restore(&mut group, open(&disk, &recovery));
         assert!(group.opened_by(&recovery).is_empty());
-        // The joiners know of the loss too.
-        assert_eq!(group.settle(), [1, 2, 3].map(|id| (id, Duty::EnrollRecoveryKey)));
-        group.change(&KeyIntent::decline_recovery());
-        assert_eq!(group.settle(), []);
         let payload_keys = group.on(1, |node| node.synced()).payload_keys();
         assert!(payload_keys[0].version > before.payload_key().unwrap().version());
         for key in [&leaked, &current] {

@@ -127,6 +127,7 @@ impl Operator {
                 None => return,
                 Some("maintain") => self.must("node update node --label-add seen"),
                 Some("replace-recovery-key") => self.toggle_recovery(),
+                Some("enroll-recovery-key") => self.must("recovery decline"),
                 Some("change-unlock-key") => self.rotate(),
                 Some(other) => panic!("an unexpected duty: {other}"),
             }
