@@ -320,7 +320,11 @@ fn parsers(seeds: &mut Seeds) {
     );
     seeds.add("raft_format", "entry-3", [3_u8, 5, 0, 1, 3, 7, 8, 9, 189, 55, 234, 221]);
     seeds.add("raft_format", "members-3", [3_u8, 5, 0, 2, 1, 1, 1, 1, 1, 1, 97, 146, 251, 54, 95]);
-    seeds.add("raft_format", "snapshot-3", [3_u8, 1, 5, 0, 9, 0, 1, 1, 1, 1, 1, 1, 97, 1, 115, 146, 251, 54, 95]);
+    seeds.add(
+        "raft_format",
+        "snapshot-3",
+        [3_u8, 1, 5, 0, 9, 0, 1, 1, 1, 1, 1, 1, 97, 1, 115, 146, 251, 54, 95],
+    );
     seeds.add("raft_format", "parts", b"\xffnodeseal-with-keys\0\x01\x04\0\0\0\0\0\0\0keysrows");
     seeds.add("raft_format", "json", b"\x01\x05\0\x01\x11json1:{\"a\":[1.5]}");
 }

@@ -63,7 +63,7 @@ fn check<N: NodeId, M: Data, D: Data>(store: &Store) -> Result<(), Error> {
             Ok(false) => break,
             Err(Error::Compacted { upto }) => from = from.max(upto.saturating_add(1)),
             // A snapshot may cover the entry, and then the node starts without it.
-            Err(Error::Unauthentic { .. } | Error::Corrupted { .. }) => from += 1,
+            Err(Error::Unauthentic | Error::Corrupted { .. }) => from += 1,
             Err(error) => return Err(error),
         }
     }
