@@ -174,10 +174,12 @@ fn a_restore_has_every_write_from_before_the_backup_and_refuses_the_old_nodes() 
 fn a_backup_of_0_1_5_restores_its_snapshot_and_its_log() {
     let mut cluster = Cluster::of(1);
     cluster.kill(1);
-    std::fs::write(cluster.path("old.backup"), include_bytes!("../data/a522161b/backup")).unwrap();
-    std::fs::write(cluster.path("old.key"), include_bytes!("../data/a522161b/unlock-key")).unwrap();
+    for name in ["backup", "unlock-key"] {
+        let fixtures = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/a522161b");
+        std::fs::copy(format!("{fixtures}/{name}"), cluster.path(name)).unwrap();
+    }
     let key = cluster.new_key();
-    cluster.create(4, &format!("restore {} old.backup old.key {key}", cluster.front(4)));
+    cluster.create(4, &format!("restore {} backup unlock-key {key}", cluster.front(4)));
     let rows = [("first", "in the snapshot"), ("second", "in the log")];
     *cluster.client.acknowledged.lock().unwrap() =
         rows.map(|(name, value)| (name.into(), value.into())).into();
