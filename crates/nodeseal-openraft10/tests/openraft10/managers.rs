@@ -10,6 +10,8 @@ mod health;
 mod incident;
 #[path = "../../../../tests/adapters/restore.rs"]
 mod restore;
+#[path = "../../../../tests/adapters/types.rs"]
+mod types;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
