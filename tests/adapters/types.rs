@@ -22,7 +22,9 @@ async fn openraft_gets_no_log_of_changed_types_unless_they_are_ignored() {
         // It has the bytes of a `BasicNode`, but not the name of its field.
         let nodes = [(1, ("m1".to_owned(),))].into();
         let payload = Payload::<u64, _, ()>::Membership(Membership { configs: Vec::new(), nodes });
-        let id = LogId { leader: LeaderId { term: 1, node: Some(1) }, index: 0 };
+        // The types for 0.10 have one leader in each term, whose node is not stored.
+        let node = (env!("CARGO_PKG_NAME") == "nodeseal-openraft").then_some(1);
+        let id = LogId { leader: LeaderId { term: 1, node }, index: 0 };
         Log::new(store.clone()).unwrap().append([Entry { id, payload }], drop).await.unwrap();
 
         let mut log = LogStore::<Types>::new(store).unwrap();

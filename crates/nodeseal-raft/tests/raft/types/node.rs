@@ -7,7 +7,7 @@ use std::sync::Mutex;
 
 use nodeseal::keyring::Location;
 use nodeseal::secret::SecretKey;
-use nodeseal::store::{Options, StoreBackup};
+use nodeseal::store::{Accept, Options, StoreBackup};
 use nodeseal::{Identity, Keyring, Store, UnlockKey};
 use nodeseal_raft::Export;
 use nodeseal_raft::format::Vote;
@@ -144,17 +144,15 @@ async fn a_start_refuses_changed_types_before_it_writes_and_both_remedies_work()
 #[tokio::test]
 async fn a_damaged_entry_under_a_snapshot_neither_stops_a_start_nor_hides_a_change() {
     let (disk, store) = node(true).await;
-    // Opening a store checks its latest segments.
-    let log = Log::new(store.clone()).unwrap();
-    for index in 3..200 {
-        let blank = Entry::<_, Node, ()> { id: id(index), payload: Payload::Blank };
-        log.append([blank], drop).await.unwrap();
-    }
-    log.truncate(199).await.unwrap();
     let disk = disk.after_kill();
     nodeseal_testkit::corrupt_entry(&disk, &store, 0);
-    assert_eq!(rows::<Node, Old>(&disk, false).await.unwrap(), WEB);
-    assert_changed(rows::<Node, Middle>(&disk, false).await);
+    let accepting = || options(false).accept(Accept::Corruption);
+    let store = nodeseal_testkit::open_with(Arc::new(disk), Path::new("/"), accepting).1;
+    nodeseal_raft::accept_loss(&store).unwrap();
+    let log = Log::<u64>::new(store).unwrap();
+    assert!(log.read::<Node, Command<Old>>(..).await.is_err());
+    assert_changed(log.check_types::<Node, Command<Middle>>().await);
+    log.check_types::<Node, Command<Old>>().await.unwrap();
 }
 
 #[tokio::test]
