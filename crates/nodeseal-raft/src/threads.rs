@@ -139,7 +139,7 @@ impl Threads {
     }
 
     /// Writes a change that appends the entries from `first` on.
-    pub(crate) async fn append(&self, first: u64, change: Change, done: Done) -> io::Result<()> {
+    pub(crate) async fn append(&self, first: u64, made: Made, done: Done) -> io::Result<()> {
         let durable = self.shared.appends.begin(first);
         let done: Done = Box::new(|result| {
             if result.is_ok() {
@@ -147,7 +147,7 @@ impl Threads {
             }
             done(result);
         });
-        self.write(Job { made: Made::Already(change), extends: true, done: Some(done) }).await
+        self.write(Job { made, extends: true, done: Some(done) }).await
     }
 
     /// Waits until the entries up to `last` are durable, normally without an fsync of its own. It serves one caller.

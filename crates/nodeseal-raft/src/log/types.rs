@@ -1,9 +1,11 @@
 //! The check that the program's types still read all that the log holds.
 
+use core::any::TypeId;
 use std::io;
 use std::ops::ControlFlow;
-use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 
+use nodeseal::seal::LogId;
 use nodeseal::{Error, Store};
 
 use super::Log;
@@ -13,8 +15,8 @@ use crate::{Data, NodeId, io_error, snapshot};
 impl<N: NodeId> Log<N> {
     /// Checks that each entry of version 3, and the snapshot's metadata, was written with the types `M` and `D`.
     ///
-    /// An adapter calls it before its engine writes anything, and so do the state machines of this crate. Otherwise a node
-    /// could append entries of new types to a log that a follower later needs with the old ones, and no program would
+    /// The adapters and the state machines of this crate call it at their start, and [`Log::append`] does at the latest. Otherwise
+    /// a node could append entries of new types to a log that a follower later needs with the old ones, and no program would
     /// read both. It reads the whole log once, unless the store's options
     /// [ignore changed types](nodeseal::store::Options::ignore_changed_types).
     ///
@@ -32,12 +34,29 @@ impl<N: NodeId> Log<N> {
     /// # Ok(()) }
     /// ```
     pub async fn check_types<M: Data, D: Data>(&self) -> io::Result<()> {
-        let is_wanted = TypeCheck::of(self.threads.store()) == TypeCheck::On;
-        if is_wanted && !self.has_types.load(Ordering::Relaxed) {
-            self.threads.run(check::<N, M, D>).await?.map_err(io_error)?;
-            self.has_types.store(true, Ordering::Relaxed);
+        let Some(check) = self.due_check::<M, D>() else { return Ok(()) };
+        self.threads.run(check).await?.map_err(io_error)
+    }
+
+    /// Returns the check, unless it is turned off or has passed.
+    pub(super) fn due_check<M: Data, D: Data>(
+        &self,
+    ) -> Option<impl FnOnce(&Store) -> Result<(), Error> + use<N, M, D>> {
+        let (store, types) = (self.threads.store(), Some(TypeId::of::<(M, D)>()));
+        let mut passed = self.types.lock().unwrap_or_else(PoisonError::into_inner);
+        if *passed == types || TypeCheck::of(store) == TypeCheck::Off {
+            return None;
         }
-        Ok(())
+        if store.state().last == LogId::START && store.snapshot_at().is_none() {
+            *passed = types;
+            return None;
+        }
+        let passed = Arc::clone(&self.types);
+        Some(move |store: &Store| {
+            check::<N, M, D>(store)?;
+            *passed.lock().unwrap_or_else(PoisonError::into_inner) = types;
+            Ok(())
+        })
     }
 }
 
@@ -48,7 +67,7 @@ fn check<N: NodeId, M: Data, D: Data>(store: &Store) -> Result<(), Error> {
     let mut from = 0;
     while from <= store.state().last.index {
         let read = store.cursor(from..).and_then(|mut cursor| {
-            let each = |id: nodeseal::seal::LogId, bytes: &[u8]| {
+            let each = |id: LogId, bytes: &[u8]| {
                 if is_hashed(bytes) {
                     Entry::<N, M, D>::decode(id.index, bytes)?;
                 }

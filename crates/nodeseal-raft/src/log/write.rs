@@ -11,6 +11,7 @@ use nodeseal::store::Change;
 
 use super::{Log, Recent};
 use crate::format::{Encoding, Entry, LeaderId, LogId, Payload};
+use crate::threads::Made;
 use crate::{Data, NodeId, io_error, state};
 
 impl<N: NodeId> Log<N> {
@@ -23,8 +24,8 @@ impl<N: NodeId> Log<N> {
     /// # Errors
     ///
     /// Returns an error if the store fails, if the entries would leave a hole after the last one,
-    /// or if an entry cannot be encoded and [decoded again](Data) (`InvalidData`). In that case nothing
-    /// is appended.
+    /// or if an entry cannot be encoded and [decoded again](Data) (`InvalidData`). Also fails if the log's
+    /// [types have changed](Log::check_types). In all cases nothing is appended.
     pub async fn append<M: Data, D: Data>(
         &self,
         entries: impl IntoIterator<Item = Entry<N, M, D>>,
@@ -46,7 +47,12 @@ impl<N: NodeId> Log<N> {
             first = first.min(id.index);
         }
         drop(encoder);
-        self.threads.append(first, change, Box::new(durable)).await?;
+        // In the store's queue, so that no later append overtakes this one meanwhile.
+        let made = match self.due_check::<M, D>() {
+            Some(check) => Made::Then(Box::new(|store| check(store).map(|()| change))),
+            None => Made::Already(change),
+        };
+        self.threads.append(first, made, Box::new(durable)).await?;
         self.recent().keep(batch);
         Ok(())
     }

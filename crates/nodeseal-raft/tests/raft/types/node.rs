@@ -156,6 +156,23 @@ async fn a_damaged_entry_under_a_snapshot_neither_stops_a_start_nor_hides_a_chan
 }
 
 #[tokio::test]
+async fn a_check_that_has_passed_vouches_for_no_other_types() {
+    let log = Log::<u64>::new(open(&node(true).await.0.after_kill(), false).1).unwrap();
+    log.check_types::<Node, Command<Old>>().await.unwrap();
+    assert_changed(log.check_types::<Node, Command<Middle>>().await);
+}
+
+#[tokio::test]
+async fn a_log_that_nobody_has_checked_takes_no_entry_of_changed_types() {
+    let log = Log::<u64>::new(open(&node(true).await.0.after_kill(), false).1).unwrap();
+    let payload = Payload::<_, Node, _>::Normal(Command::Own(Middle::Delete("db".into())));
+    log.append([Entry { id: id(3), payload }], drop).await.unwrap_err();
+    let payload = Payload::<_, Node, _>::Normal(Command::Own(Old::Scale(1)));
+    log.append([Entry { id: id(3), payload }], drop).await.unwrap();
+    assert_eq!(log.read::<Node, Command<Old>>(..).await.unwrap().len(), 4);
+}
+
+#[tokio::test]
 async fn a_restore_refuses_changed_types_before_it_creates_anything() {
     let (disk, _store) = node(false).await;
     let key = UnlockKey::from_key(SecretKey::init(|key| key.fill(3)));
