@@ -10,8 +10,8 @@ use crate::seal::{Entry, Era, LogId, LogState, Plaintext, RECORD_OVERHEAD};
 use crate::secret::SecretBytes;
 use crate::wal::Use;
 
-/// Largest entry, in bytes.
-pub(super) const MAX_ENTRY: usize = 64 << 20;
+/// Largest entry, in bytes. It is public for `nodeseal-raft`.
+pub const MAX_ENTRY: usize = 64 << 20;
 /// Largest vote, in bytes: the state cell holds it.
 const MAX_VOTE: usize = 4000;
 /// Largest sum of all metadata, in bytes.

@@ -3,10 +3,10 @@
 use std::io::{self, Write};
 
 use nodeseal::secret::SecretBytes;
+use nodeseal::store::MAX_ENTRY;
 use serde::de::DeserializeOwned;
 use serde::{Serialize, Serializer, ser};
 
-use super::record::MAX_ENTRY;
 use super::{FormatError, Membership, Payload, ValueKind, missing};
 
 /// A value that `serde` writes as the bytes of its JSON.
