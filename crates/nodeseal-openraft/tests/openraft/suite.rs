@@ -9,9 +9,7 @@ use crate::support::machine::{Machine, Types};
 use lenient::Lenient;
 use nodeseal::Store;
 use nodeseal::fs::RealFs;
-use nodeseal_openraft::{
-    ClusterCommand, ClusterOutcome, LogStore, Settings, SnapshotData, StateMachine,
-};
+use nodeseal_openraft::{ClusterCommand, ClusterOutcome, LogStore, SnapshotData, StateMachine};
 use openraft::StorageError;
 use openraft::testing::{StoreBuilder, Suite};
 use tempfile::TempDir;
@@ -41,8 +39,7 @@ impl StoreBuilder<Types, Lenient<Types>, Machine, (TempDir, TempDir)> for Apart 
         &self,
     ) -> Result<((TempDir, TempDir), Lenient<Types>, Machine), StorageError<u64>> {
         let dirs = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let settings = Settings::new().snapshots_elsewhere();
-        let log = LogStore::with(store(&dirs.0), settings).unwrap();
+        let log = LogStore::new(store(&dirs.0)).unwrap();
         let other = LogStore::<Types>::new(store(&dirs.1)).unwrap();
         let machine = Machine::new(other.snapshots()).await?;
         Ok((dirs, Lenient(log), machine))

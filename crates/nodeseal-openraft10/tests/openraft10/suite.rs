@@ -9,7 +9,7 @@ use crate::support::machine::{App, Machine, Several, Single};
 use covered::Covered;
 use nodeseal::Store;
 use nodeseal::fs::RealFs;
-use nodeseal_openraft10::{LogStore, Settings};
+use nodeseal_openraft10::LogStore;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
 use tempfile::TempDir;
@@ -39,8 +39,7 @@ impl<C: App> StoreBuilder<C, LogStore<C>, Machine<C>, (TempDir, TempDir)> for Ap
         &self,
     ) -> Result<((TempDir, TempDir), LogStore<C>, Machine<C>), StorageError<C>> {
         let dirs = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let settings = Settings::new().snapshots_elsewhere();
-        let log = LogStore::with(store(&dirs.0), settings).unwrap();
+        let log = LogStore::new(store(&dirs.0)).unwrap();
         let other = LogStore::<C>::new(store(&dirs.1)).unwrap();
         let machine = Machine::new(other.snapshots()).await.unwrap();
         Ok((dirs, log, machine))
