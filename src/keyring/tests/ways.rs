@@ -1,7 +1,7 @@
 //! Everything that opens a key file, in every position of a list, with everything that can go wrong with it.
 #![expect(clippy::unwrap_in_result, reason = "a test says that it failed by panicking")]
 
-use std::sync::Mutex;
+use std::sync::{Mutex, mpsc};
 use std::time::Duration;
 
 use super::passphrases::{cheap, phrase};
@@ -193,6 +193,33 @@ fn the_first_way_that_works_opens_the_file_wherever_it_is_in_the_list() {
             let unlocked = file(&disk).unlock_any(ways, Order::InTurn).unwrap();
             assert!(unlocked.tried[1].opened.is_none());
         }
+    }
+}
+
+/// A provider that hangs until the test sends to it.
+struct Held(Mutex<Option<mpsc::Receiver<()>>>);
+
+impl Provider for Held {
+    fn wrap(&self, _: &[u8], _: &SecretKey) -> Result<Vec<u8>, WayError> {
+        Err(WayError::Gone("it only hangs".to_owned()))
+    }
+
+    fn unwrap(&self, _: &[u8], _: &[u8]) -> Result<SecretKey, WayError> {
+        let held = self.0.lock().unwrap().take().unwrap();
+        // The limit only ends a test that fails.
+        let _ = held.recv_timeout(200 * PATIENCE);
+        Err(WayError::Gone("too late".to_owned()))
+    }
+}
+
+#[test]
+fn a_provider_that_hangs_is_left_behind() {
+    let disk = furnished().0;
+    for order in [Order::InTurn, Order::AtOnce] {
+        let (release, held) = mpsc::channel();
+        let hangs = Way::provider("token", Arc::new(Held(Mutex::new(Some(held))))).within(PATIENCE);
+        file(&disk).unlock_any(vec![hangs, Way::key(key(1))], order).unwrap();
+        release.send(()).expect("the provider still hangs");
     }
 }
 
