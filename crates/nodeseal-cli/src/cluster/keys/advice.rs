@@ -60,16 +60,14 @@ pub(super) fn duty(duty: &Duty) -> String {
 /// Describes an exposed key and the command that replaces it.
 pub(super) fn exposed(exposed: &Exposed) -> String {
     match exposed {
-        Exposed::Dek(id) => format!(
-            "DEK {id}: `lock` ends that, or `unlock-key rotate --leaked` if the store is locked"
-        ),
+        Exposed::Dek(id) => {
+            format!("DEK {id}: `lock` ends that, or the steps that are due if the store is locked")
+        }
         Exposed::Attachment(name) => {
             format!("{name}: `lock` ends that, or the next change if the store is locked")
         }
         Exposed::UnlockKey => "the unlock key: `unlock-key rotate --leaked`".to_owned(),
-        Exposed::RecoveryKey => {
-            "the recovery key: `recovery new`, `recovery card` and `recovery enroll`".to_owned()
-        }
+        Exposed::RecoveryKey => "the recovery key: `recovery drop`".to_owned(),
         Exposed::Passphrases(_) => {
             "the passphrase: `unlock-method rm`, then add it again".to_owned()
         }
