@@ -65,6 +65,9 @@ impl Operator {
         if words[0] == "lock" || step.contains("--leaked --to") || step.contains("confirm") {
             self.0.shell("cp new key");
         }
+        if step.starts_with("recovery drop") {
+            self.0.write("dropped", b"");
+        }
     }
 
     /// Returns the exit code and the steps.
@@ -82,9 +85,11 @@ impl Operator {
         let (code, steps) = self.plan(what, at);
         steps.iter().for_each(|step| self.take(step));
         self.0.shell(&format!("test -z \"$(grep -rl {LEAKED} w?)\"; cmp fresh w2/*/db"));
-        if steps.iter().any(|step| step.starts_with("recovery drop")) {
+        // An earlier plan may have had that step.
+        if self.0.path("dropped").exists() {
             // This fails unless `status` asks for a new recovery key.
             self.ok("recovery decline");
+            self.0.shell("rm dropped");
         }
         let status = self.0.json(&self.with_key("status --json"));
         assert!(
