@@ -77,7 +77,7 @@ pub(crate) struct Init {
     /// This node's name, which all sealed data is bound to.
     #[arg(long, default_value = "node")]
     pub(crate) node: String,
-    /// Locks the key file. Prints the unlock key once on standard output, unless --unlock-key-file names a file.
+    /// Prints the unlock key once on standard output, unless --unlock-key-file names a file.
     #[arg(long)]
     pub(crate) autolock: bool,
     /// Locks the key file and writes the unlock key to this file (0600), which must not exist; `-` for
@@ -90,6 +90,9 @@ pub(crate) struct Init {
         "Locks the key file. NODESEAL_UNLOCK_KEY_FILE does not apply then. {RECEIVER_HELP}"
     ))]
     pub(crate) to_command: Option<String>,
+    /// Creates a store without an unlock key. Anyone who can read its files or its backups has every secret.
+    #[arg(long)]
+    pub(crate) no_lock: bool,
 }
 
 #[derive(clap::Args)]

@@ -40,20 +40,11 @@ pub(super) fn run(init: &Init) -> Result<ExitCode> {
     begun.clear()?;
     session::create(&begun.files, &me, key.as_ref())?;
     begun.end()?;
-    match target {
-        None => {
-            tell!(
-                "the key file is NOT locked, so anyone who can read it has every key: run \
-                 `lock --to FILE` to lock it"
-            );
-        }
-        Some(Target::File(file)) => {
-            tell!(
-                "created the store; only the unlock key in {} opens it: keep a copy in a safe place",
-                file.display()
-            );
-        }
-        _ => {}
+    if let Some(Target::File(file)) = target {
+        tell!(
+            "created the store; only the unlock key in {} opens it: keep a copy in a safe place",
+            file.display()
+        );
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -79,7 +70,19 @@ fn target(init: &Init) -> Result<Option<Target<'_>>> {
     if init.to_command.is_some() && file.map(Path::as_os_str) != variable.as_deref() {
         return Err(Failure::Usage("pass either --unlock-key-file or --to-command".to_owned()));
     }
-    Ok(Target::of(file, init.to_command.as_deref()).or(init.autolock.then_some(Target::Output)))
+    let target =
+        Target::of(file, init.to_command.as_deref()).or(init.autolock.then_some(Target::Output));
+    let why = match (target, init.no_lock) {
+        (None, false) => {
+            "say where the unlock key goes, with --unlock-key-file FILE, --to-command COMMAND or --autolock; \
+             for a store that opens without a key, pass --no-lock"
+        }
+        (Some(_), true) => {
+            "--no-lock makes no key: omit it, or omit the key's options and unset NODESEAL_UNLOCK_KEY_FILE"
+        }
+        _ => return Ok(target),
+    };
+    Err(Failure::Usage(why.to_owned()))
 }
 
 fn key_for(target: Target<'_>) -> Result<UnlockKey> {

@@ -76,7 +76,7 @@ fn write(dir: &Path, files: &Files) {
 fn store(top: &Path) -> Files {
     let (first, dir, backup) = (top.join("first"), top.join("data"), top.join("backup"));
     let create = |dir, name| ok(dir, &["secret", "create", name, "-"]);
-    ok(&first, &["init"]);
+    ok(&first, &["init", "--no-lock"]);
     SECRETS[..2].iter().for_each(|name| drop(create(&first, name)));
     ok(&first, &["service", "create", "web", "--secret", SECRETS[0], "--secret", SECRETS[1]]);
     ok(&first, &["backup", backup.to_str().unwrap()]);

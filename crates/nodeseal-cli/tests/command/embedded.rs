@@ -46,7 +46,8 @@ struct Data {
 impl Data {
     fn new() -> Self {
         let data = Self { dir: tempfile::tempdir().unwrap(), key: None };
-        let made = run(&["init", "--cluster", "default", "--data-dir", &data.path()], b"");
+        let made =
+            run(&["init", "--no-lock", "--cluster", "default", "--data-dir", &data.path()], b"");
         assert!(made.status.success(), "{}", err(&made));
         assert!(made.stdout.is_empty() && err(&made).contains("NOT locked"));
         data
@@ -409,7 +410,7 @@ fn keys_are_told_apart_from_damage_and_nothing_opens_without_one() {
     data.key = key;
     let both = ["secret", "create", "x", "-", "--data-dir", &path, "--unlock-key-file", "-"];
     assert!(err(&run(&both, b"x")).contains("cannot both come from standard input"));
-    assert_eq!(run(&["init", "--data-dir", &path], b"").status.code(), Some(1));
+    assert_eq!(run(&["init", "--no-lock", "--data-dir", &path], b"").status.code(), Some(1));
     // A payload is no argument.
     let argument = ["secret", "create", "x", PAYLOAD];
     let (_, said) = data.fails(&argument, "");

@@ -46,7 +46,7 @@ struct Place(tempfile::TempDir);
 
 impl Place {
     fn open() -> Self {
-        Self::with("init")
+        Self::with("init --no-lock")
     }
 
     /// The unlock key is in the file `key`.

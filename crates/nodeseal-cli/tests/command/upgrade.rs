@@ -73,7 +73,7 @@ fn every_command_names_the_upgrade_and_changes_nothing() {
         [
             "status --data-dir rotating",
             "status --data-dir odd",
-            "init --data-dir odd",
+            "init --no-lock --data-dir odd",
             "keys inspect odd/keys/node.keys",
             "keys restore --dir odd/keys",
         ]

@@ -54,7 +54,7 @@ fn deliver_brings_the_directory_in_line_with_what_is_assigned() {
     let other = tempfile::tempdir().unwrap();
     let other = other.path().join("data");
     let other = other.to_str().unwrap();
-    assert!(run(&["init", "--data-dir", other], b"").status.success());
+    assert!(run(&["init", "--no-lock", "--data-dir", other], b"").status.success());
     let to_w1 = ["deliver", "--node", "w1", "--in-place", "--dir", dir, "--data-dir", other];
     assert!(err(&run(&to_w1, b"")).contains("no such node"));
     assert!(run(&["node", "add", "w1", "--data-dir", other], b"").status.success());

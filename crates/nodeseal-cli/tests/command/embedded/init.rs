@@ -29,8 +29,8 @@ fn a_command_before_init_says_that_there_is_no_store() {
 #[test]
 fn init_tells_a_store_from_other_files() {
     let data = Data::new();
-    assert!(data.fails(&["init"], "").1.contains("already has a store"));
-    let other = run(&["init", "--data-dir", data.dir.path().to_str().unwrap()], b"");
+    assert!(data.fails(&["init", "--no-lock"], "").1.contains("already has a store"));
+    let other = run(&["init", "--no-lock", "--data-dir", data.dir.path().to_str().unwrap()], b"");
     assert!(err(&other).contains("is not empty"), "{}", err(&other));
 }
 
@@ -62,7 +62,7 @@ fn a_new_store_does_not_replace_the_backup_of_a_lost_one() {
     lost.ok_with(&["secret", "create", "db", "-"], PAYLOAD);
     lost.ok(&backup);
     let before = fs::read(&file).unwrap();
-    new.ok(&["init"]);
+    new.ok(&["init", "--no-lock"]);
     assert!(new.fails(&backup, "").1.contains("another cluster"));
     assert!(Data::new().fails(&backup, "").1.contains("later changes"));
     assert_eq!(fs::read(&file).unwrap(), before);

@@ -207,7 +207,8 @@ fn litter_is_no_obstacle_and_stays() {
     let data = Data::new();
     data.ok(&["node", "add", "w1"]);
     data.ok(&["backup", &at(&data, "saved")]);
-    let mut all = vec![&["init", "--data-dir"][..], &["restore", "saved", "--data-dir"]];
+    let mut all =
+        vec![&["init", "--no-lock", "--data-dir"][..], &["restore", "saved", "--data-dir"]];
     if cfg!(target_os = "linux") {
         all.push(&["deliver", "--node", "w1", "--in-place", "--allow-disk", "--dir"]);
     }
@@ -239,7 +240,7 @@ fn root_makes_a_store_for_the_owner_of_the_directory() {
     nodeseal_testkit::needs::root();
     let data = Data::new();
     data.ok(&["backup", &at(&data, "saved")]);
-    for words in [&["init", "--data-dir"][..], &["restore", "saved", "--data-dir"]] {
+    for words in [&["init", "--no-lock", "--data-dir"][..], &["restore", "saved", "--data-dir"]] {
         let dir = data.dir.path().join(words[0]);
         fs::create_dir_all(dir.join("lost+found")).unwrap();
         std::os::unix::fs::chown(&dir, Some(1234), Some(4321)).unwrap();

@@ -319,7 +319,7 @@ fn no_key_goes_to_an_output_that_is_closed() {
         assert!(err(&output).contains("would be lost"), "{words}: {}", err(&output));
     };
     closed(&format!("init --autolock --data-dir '{new}'"));
-    assert!(run(&["init", "--data-dir", &new], b"").status.success());
+    assert!(run(&["init", "--no-lock", "--data-dir", &new], b"").status.success());
     closed(&format!("lock --to - --data-dir '{}'", data.path()));
     data.ok(&["secret", "ls"]);
 }

@@ -71,16 +71,23 @@ fn facts(output: &[u8]) -> BTreeSet<String> {
     facts
 }
 
+/// Takes the changelog's upgrade steps for a released command line.
+fn upgraded(command: &str) -> String {
+    let steps = [
+        ("unlock ", "remove-lock "),
+        ("init --data-dir unlocked", "init --no-lock --data-dir unlocked"),
+    ];
+    let step = steps.iter().find_map(|(old, new)| Some([new, command.strip_prefix(old)?].concat()));
+    step.unwrap_or_else(|| command.to_owned())
+}
+
 pub(super) fn replay(unpacked: &Unpacked, name: &str) {
     let transcript = fs::read_to_string(Path::new(DATA).join(name)).unwrap();
     let mut lines = transcript.lines().filter(|line| !line.starts_with('#')).peekable();
     assert!(lines.peek().is_some());
     while let Some(line) = lines.next() {
         let (expected, command) = line.split_once(' ').unwrap();
-        let output = match command.strip_prefix("unlock ") {
-            Some(arguments) => unpacked.run(&format!("remove-lock {arguments}")),
-            None => unpacked.run(command),
-        };
+        let output = unpacked.run(&upgraded(command));
         assert_eq!(code(&output).to_string(), expected, "{command}: {}", text(&output.stderr));
         let facts = facts(&output.stdout);
         let released = std::iter::from_fn(|| lines.next_if(|line| line.starts_with("  ")));

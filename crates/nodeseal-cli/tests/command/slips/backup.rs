@@ -11,11 +11,11 @@ use crate::support::{code, text};
 
 #[test]
 fn a_new_store_of_the_same_name_keeps_off_the_backup_of_the_old_one() {
-    let place = Place::with("init --cluster prod");
+    let place = Place::with("init --no-lock --cluster prod");
     place.ok("backup nightly");
     let before = place.read("nightly");
     fs::remove_dir_all(place.path("data")).unwrap();
-    place.ok("init --cluster prod");
+    place.ok("init --no-lock --cluster prod");
     // Its index overtakes that of the backup.
     place.ok("node add w1");
     assert_eq!(place.code("backup nightly"), 1);

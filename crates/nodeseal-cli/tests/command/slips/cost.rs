@@ -11,7 +11,7 @@ use super::*;
 /// Returns a store in which each secret `sNNNN`, with the ID `idNNNNx`, has a service of its own with the
 /// task `tNNNN`.
 fn filled(count: usize) -> Place {
-    let place = Place::with("init --cluster prod");
+    let place = Place::with("init --no-lock --cluster prod");
     let me = nodeseal::Identity::new("prod", "node").unwrap();
     let opened = Keyring::open(place.path("data/keys"), &me, LockPolicy::Any).unwrap();
     let Opened::Unlocked(keyring) = opened else { unreachable!() };

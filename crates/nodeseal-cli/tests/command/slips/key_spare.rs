@@ -40,7 +40,7 @@ fn inspect_gives_the_path_of_an_intact_spare_or_null() {
 fn every_refusal_of_a_key_file_names_the_intact_spare() {
     let place = Place::with("init --cluster prod --unlock-key-file key");
     place.ok("init --cluster prod --data-dir namesake --unlock-key-file other");
-    place.ok("init --cluster test --data-dir open");
+    place.ok("init --no-lock --cluster test --data-dir open");
     let releases = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/releases");
     place.shell(&format!("mkdir old; tar -C old -xJf '{releases}'/ad94381/keys/files.tar.xz"));
     for wrong in ["namesake/keys", "open/keys", "old/locked"] {

@@ -41,7 +41,7 @@ impl Place {
 #[cfg(target_os = "linux")]
 fn no_key_changes_if_the_reader_leaves_the_key_in_the_pipe() {
     let place = Place::locked();
-    place.ok("init --data-dir open");
+    place.ok("init --no-lock --data-dir open");
     let _manager = place.manager();
     let files = ["swarm/certificates/swarm-node.key", "data/audit.log", "open/audit.log"];
     let before = files.map(|name| place.read(name));
@@ -114,6 +114,17 @@ fn a_receiving_command_must_read_the_key_and_succeed() {
     for line in ["lock --to x", "init --data-dir x --unlock-key-file x"] {
         assert_eq!(place.code(&format!("{line} --to-command cat")), 2, "{line}");
     }
+}
+
+#[test]
+fn a_store_lacks_a_lock_only_on_request() {
+    let place = Place::locked();
+    for options in ["", "--no-lock --autolock", "--no-lock --unlock-key-file new.key"] {
+        assert_eq!(place.code(&format!("init --data-dir new {options}")), 2, "{options}");
+        assert!(!place.path("new").exists() && !place.path("new.key").exists(), "{options}");
+    }
+    place.ok("init --data-dir new --no-lock");
+    place.ok("secret ls --data-dir new");
 }
 
 #[test]

@@ -42,7 +42,9 @@ fn a_store_works_in_a_directory_whose_owner_is_not_mapped() {
     for owner in ["0:4321", "1234:4321"] {
         let place = Place::open();
         place.shell(&format!("rm -r data; mkdir data; chown {owner} data; chmod 777 data"));
-        for line in ["init", "node add w1", "lock --to key", "node rm w1 --unlock-key-file key"] {
+        for line in
+            ["init --no-lock", "node add w1", "lock --to key", "node rm w1 --unlock-key-file key"]
+        {
             let done = place.under("unshare --map-root-user", line);
             assert_eq!(code(&done), 0, "{owner}: {line}: {}", text(&done.stderr));
         }
@@ -108,7 +110,7 @@ fn a_hardened_node_works_in_roots_directory() {
     let create = "service create web --secret source=db,uid=1234,gid=1234";
     let for_root = "service update web --secret-add source=db,target=roots --refresh";
     for line in [
-        "init",
+        "init --no-lock",
         "secret create db db",
         create,
         "task run web --node w1",
