@@ -109,8 +109,8 @@ pub(crate) fn run(command: Recovery) -> Result<ExitCode> {
         }
         Recovery::Split { key, threshold, shares, to } => {
             let split = key.read()?.split(threshold, shares)?;
-            RealFs::default().create_dir_all(&to).map_err(Failure::io(&to))?;
             Home::AnyStore.check(Target::File(&to.join("share-1.txt")))?;
+            RealFs::default().create_dir_all(&to).map_err(Failure::io(&to))?;
             let mut written = Vec::new();
             for share in split {
                 let file = to.join(format!("share-{}.txt", share.number()));

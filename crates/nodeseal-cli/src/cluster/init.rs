@@ -29,7 +29,7 @@ pub(super) fn run(init: &Init) -> Result<ExitCode> {
     if begun.earlier.as_ref().is_some_and(|noted| noted.ends_with(RESTORE)) {
         return Err(unfinished(&begun.files));
     }
-    target.map_or(Ok(()), |target| Home::NewStore(&init.data_dir).check(target))?;
+    target.map_or(Ok(()), |target| Home::Dir(&init.data_dir).check(target))?;
     let key = match target {
         Some(Target::File(file)) => Some(begun.key_in(file)?),
         _ => {

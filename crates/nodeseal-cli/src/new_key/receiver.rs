@@ -24,7 +24,8 @@ pub(super) fn run(command: &str, line: &[u8], output: Stdio) -> Result<()> {
         drop(writer);
         let status = Command::new(shell)
             .args(options)
-            .arg(command)
+            // So that `cat > FILE` makes no file that others can read.
+            .arg(format!("umask 077; {command}"))
             .stdin(reader.try_clone()?)
             .stdout(output)
             .status()?;

@@ -128,18 +128,26 @@ fn a_store_lacks_a_lock_only_on_request() {
 }
 
 #[test]
-fn no_key_takes_the_place_of_an_own_file() {
+fn no_key_is_saved_inside_the_directory_that_it_protects() {
     let place = Place::locked();
     let _manager = place.manager();
     symlink("data/keys", place.path("link")).unwrap();
+    place.ok("recovery new --to recovery");
     let rotate = "unlock-key rotate --unlock-key-file key --to";
     for (line, file) in [
         ("init --data-dir a --unlock-key-file", "a/audit.log"),
         ("init --data-dir b --unlock-key-file", "b/audit.log.end"),
+        ("init --data-dir c --unlock-key-file", "c/unlock.key"),
+        (rotate, "data/new.key"),
         (rotate, "data/unlock-key.unfinished"),
         (rotate, "data/log/../audit.log.1"),
         (rotate, "link/node.keys.tmp"),
-        ("recovery new --to", "data/unlock-failures"),
+        ("recovery new --to", "data/recovery.key"),
+        (
+            "recovery split --recovery-key-file recovery --threshold 2 --shares 2 --to",
+            "data/shares",
+        ),
+        (&format!("{ROTATE} --new-unlock-key-file"), "swarm/new.key"),
         (&format!("{ROTATE} --new-unlock-key-file"), "swarm/raft/wal-v3-encrypted/new.key"),
         (&format!("{ROTATE} --new-unlock-key-file"), "swarm/certificates/swarm-node.key.tmp"),
     ] {
@@ -152,27 +160,9 @@ fn no_key_takes_the_place_of_an_own_file() {
 }
 
 #[test]
-fn a_key_elsewhere_inside_the_directory_gets_a_warning() {
+fn a_key_that_is_inside_the_directory_already_still_opens_it() {
     let place = Place::locked();
-    let _manager = place.manager();
-    let rotate = "unlock-key rotate --unlock-key-file key --to";
-    let dry = format!("{ROTATE} --dry-run --new-unlock-key-file");
-    for (outside, inside) in [
-        (
-            "init --data-dir a --unlock-key-file a.key",
-            "init --data-dir b --unlock-key-file b/b.key",
-        ),
-        ("recovery new --to data.key", "recovery new --to data/recovery.key"),
-        (&format!("{dry} new.key"), &format!("{dry} swarm/new.key")),
-    ] {
-        if inside.starts_with("swarm") && cfg!(not(target_os = "linux")) {
-            continue;
-        }
-        assert_eq!(place.messages(inside), place.messages(outside) + 1, "{inside}");
-    }
-    let usual = place.messages(&format!("{rotate} new.key"));
-    place.ok("unlock-key withdraw --unlock-key-file key");
-    assert_eq!(place.messages(&format!("{rotate} data/keys/new.key")), usual + 1);
+    fs::rename(place.path("key"), place.path("data/keys/new.key")).unwrap();
     assert_eq!(
         place.json("status --json --unlock-key-file data/keys/new.key")["keys"]["protection"],
         "Locked"
@@ -187,4 +177,26 @@ fn a_socket_that_is_not_read_gets_the_warning_too() {
     let late =
         place.command("init --autolock --data-dir late").stdout(OwnedFd::from(writer)).output();
     assert_eq!(text(&late.unwrap().stderr).lines().count(), usual + 1);
+}
+
+#[test]
+fn a_file_that_a_shell_makes_for_a_key_is_closed_to_others() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let place = Place::open();
+    for (line, file) in [
+        ("init --data-dir new --autolock >a", "a"),
+        ("recovery new --to - >>b", "b"),
+        ("lock --to-command 'cat >c'", "c"),
+    ] {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &format!("umask 022; \"$0\" {line}"), env!("CARGO_BIN_EXE_nodeseal")]);
+        shell.current_dir(&place.0).env_clear().env("NODESEAL_DATA_DIR", "data");
+        assert_eq!(code(&shell.output().unwrap()), 0, "{line}");
+        assert_eq!(
+            fs::metadata(place.path(file)).unwrap().permissions().mode() & 0o777,
+            0o600,
+            "{line}"
+        );
+    }
 }
