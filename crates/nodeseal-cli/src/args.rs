@@ -119,7 +119,7 @@ pub(crate) enum Swarm {
         #[arg(long)]
         json: bool,
     },
-    /// Lists the secrets, with the SHA-256 of each payload instead of the payload.
+    /// Lists the secrets, without their payloads.
     ///
     /// Treat the output as sensitive: a short payload can be guessed from its hash.
     Secrets {

@@ -118,7 +118,6 @@ struct Listed<'a> {
     created: String,
     updated: String,
     size: usize,
-    sha256: String,
     /// The plugin that has the payload. The store then has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     driver: Option<&'a str>,
@@ -135,7 +134,6 @@ impl<'a> Listed<'a> {
             created: time(facts.meta.created),
             updated: time(facts.meta.updated),
             size: payload.len(),
-            sha256: hex(&nodeseal::hazmat::sha256(payload)),
             driver: facts.driver.as_ref().map(|driver| &*driver.name),
         }
     }
@@ -152,7 +150,7 @@ fn secrets(state: &State, json: bool) -> Result<ExitCode> {
         for one in &listed {
             let payload = match one.driver {
                 Some(driver) => format!("from the driver {}", Shown(driver)),
-                None => format!("{:>6} bytes  sha256 {}", one.size, one.sha256),
+                None => format!("{:>6} bytes", one.size),
             };
             // Writing to a string does not fail.
             let _ = writeln!(
@@ -199,12 +197,4 @@ fn secret(name: String, state: &State) -> Result<ExitCode> {
 /// Formats a time as Docker does, or returns an empty string.
 fn time(time: Option<Timestamp>) -> String {
     time.map_or_else(String::new, |time| time.to_string())
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        // Writing to a string does not fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }

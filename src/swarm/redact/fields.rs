@@ -69,9 +69,11 @@ pub(super) const MEMBERSHIP: Schema = &[(4, Keep)];
 /// Networks and volumes: id, version and times, name and labels.
 const OTHER: Schema = &[(1, Keep), (2, Keep), (3, In(ANNOTATED))];
 /// A spec of which only name and labels stay.
-const ANNOTATED: Schema = &[(1, Keep)];
+const ANNOTATED: Schema = &[(1, In(ANNOTATIONS))];
+/// The name, and the keys of the labels. Tools store credentials and hashes of payloads in their values.
+const ANNOTATIONS: Schema = &[(1, Keep), (2, In(&[(1, Keep)]))];
 /// Resources and extensions, whose name and labels are outside a spec.
-const RESOURCE: Schema = &[(1, Keep), (2, Keep), (3, Keep)];
+const RESOURCE: Schema = &[(1, Keep), (2, Keep), (3, In(ANNOTATIONS))];
 
 const NODE: Schema = &[(1, Keep), (2, Keep), (3, In(ANNOTATED)), (4, In(DESCRIPTION))];
 /// Host name and platform.
@@ -80,13 +82,13 @@ const DESCRIPTION: Schema = &[(1, Keep), (2, Keep)];
 const SECRET: Schema = &[(1, Keep), (2, Keep), (3, In(PAYLOAD_SPEC))];
 const CONFIG: Schema = SECRET;
 /// Name and labels, payload, the names of drivers without their options.
-const PAYLOAD_SPEC: Schema = &[(1, Keep), (2, Blank), (3, In(DRIVER)), (4, In(DRIVER))];
+const PAYLOAD_SPEC: Schema = &[(1, In(ANNOTATIONS)), (2, Blank), (3, In(DRIVER)), (4, In(DRIVER))];
 const DRIVER: Schema = &[(1, Keep)];
 
 const SERVICE: Schema =
     &[(1, Keep), (2, Keep), (3, In(SERVICE_SPEC)), (6, In(SERVICE_SPEC)), (10, Keep), (11, Keep)];
 /// Name and labels, task, replication mode.
-const SERVICE_SPEC: Schema = &[(1, Keep), (2, In(TASK_SPEC)), (3, Keep), (4, Keep)];
+const SERVICE_SPEC: Schema = &[(1, In(ANNOTATIONS)), (2, In(TASK_SPEC)), (3, Keep), (4, Keep)];
 const TASK_SPEC: Schema = &[(1, In(CONTAINER)), (11, Keep)];
 /// Image, user, references to secrets and configs. Not the environment, commands, labels, mounts.
 const CONTAINER: Schema = &[(1, Keep), (7, Keep), (12, Keep), (21, Keep)];
@@ -97,8 +99,8 @@ const TASK: Schema = &[
     (3, In(TASK_SPEC)),
     (4, Keep),
     (6, Keep),
-    (7, Keep),
-    (8, Keep),
+    (7, In(ANNOTATIONS)),
+    (8, In(ANNOTATIONS)),
     (9, In(STATUS)),
     (14, Keep),
 ];
@@ -115,7 +117,8 @@ const CLUSTER: Schema = &[
     (11, Keep),
 ];
 /// Name and labels, raft, dispatcher, encryption.
-const CLUSTER_SPEC: Schema = &[(1, Keep), (4, Keep), (5, Keep), (6, In(CA_SETTINGS)), (8, Keep)];
+const CLUSTER_SPEC: Schema =
+    &[(1, In(ANNOTATIONS)), (4, Keep), (5, Keep), (6, In(CA_SETTINGS)), (8, Keep)];
 /// The certificate lifetime. An external CA's address may contain credentials.
 const CA_SETTINGS: Schema = &[(1, Keep)];
 /// The key, certificate, its hash, the join tokens.
@@ -190,10 +193,11 @@ mod tests {
 
     #[test]
     fn what_is_not_named_goes_and_what_is_blanked_keeps_its_length() {
-        let spec = [field(1, b"name"), field(2, b"payload"), field(9, b"unknown")].concat();
+        let spec =
+            [field(1, &field(1, b"name")), field(2, b"payload"), field(9, b"unknown")].concat();
         let secret = [field(1, b"id"), field(3, &spec), vec![4 << 3, 1], field(12, b"x")].concat();
         let request = field(2, &[vec![8, 1], field(7, &secret)].concat());
-        let spec = [field(1, b"name"), field(2, &[0; 7])].concat();
+        let spec = [field(1, &field(1, b"name")), field(2, &[0; 7])].concat();
         let secret = [field(1, b"id"), field(3, &spec), vec![4 << 3, 1]].concat();
         let expected = field(2, &[vec![8, 1], field(7, &secret)].concat());
         assert_eq!(redacted(&request, REQUEST).unwrap().expose(), expected);
@@ -201,6 +205,21 @@ mod tests {
         // An object of a kind that is not known.
         let other = field(2, &field(15, b"anything"));
         assert_eq!(redacted(&other, REQUEST).unwrap().expose(), field(2, b""));
+    }
+
+    #[test]
+    fn no_object_keeps_the_value_of_a_label() {
+        let label = field(2, &[field(1, b"key"), field(2, b"value")].concat());
+        let in_spec = field(3, &field(1, &label));
+        let specs = [2, 3, 5, 6, 7, 10, 11].map(|kind| (kind, in_spec.clone()));
+        let others =
+            [(3, field(6, &field(1, &label))), (4, field(7, &label)), (4, field(8, &label))];
+        let resources = [8, 9].map(|kind| (kind, field(3, &label)));
+        for (kind, object) in specs.into_iter().chain(others).chain(resources) {
+            let copy = redacted(&field(2, &field(kind, &object)), REQUEST).unwrap();
+            let has = |text: &[u8]| copy.expose().windows(text.len()).any(|it| it == text);
+            assert_eq!((has(b"key"), has(b"value")), (true, false), "{kind}");
+        }
     }
 
     #[test]

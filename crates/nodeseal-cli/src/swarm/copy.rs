@@ -135,7 +135,7 @@ pub(crate) fn redact(state: &State, to: &Path, dry_run: bool) -> Result<ExitCode
     if done.left_out > 0 {
         say!("{would}left out {} corrupted ranges", done.left_out)?;
     }
-    say!("the copy still contains names, labels, host names and addresses")?;
+    say!("the copy still contains names, the keys of labels, host names and addresses")?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -20,14 +20,18 @@ fn secrets_are_those_that_the_daemon_listed() {
     for name in capture::all() {
         let capture = Capture::unpack(&name);
         let mut listed = json(&swarm(&capture, &["secrets", "--json"]));
-        let expected = &capture.expected["secrets"];
+        let mut expected = capture.expected["secrets"].clone();
+        for known in expected.as_array_mut().unwrap() {
+            // It would let a reader test guesses.
+            known.as_object_mut().unwrap().remove("sha256");
+        }
         for (one, known) in
             listed.as_array_mut().unwrap().iter_mut().zip(expected.as_array().unwrap())
         {
-            assert_eq!(one.as_object().unwrap().len(), 8, "{name}");
+            assert_eq!(one.as_object().unwrap().len(), 7, "{name}");
             one.as_object_mut().unwrap().retain(|key, _| known.get(key).is_some());
         }
-        assert_eq!(listed, *expected, "{name}");
+        assert_eq!(listed, expected, "{name}");
     }
 }
 
@@ -40,6 +44,7 @@ fn a_payload_is_shown_only_on_demand() {
     let hash = Sha256::digest(&shown.stdout);
     let hash: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(big.unwrap()["sha256"], *hash);
+    assert!(!crate::support::text(&swarm(&capture, &["secrets"]).stdout).contains(&hash[..8]));
 
     let refused = swarm(&capture, &["secret", "big"]);
     assert_eq!(code(&refused), 2);

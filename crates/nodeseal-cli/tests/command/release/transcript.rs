@@ -17,14 +17,15 @@ const CORRECTED: [(&str, &str); 3] = [
     ("out[0].secrets.db[1] = 3", "out[0].secrets.db[2] = 3"),
 ];
 
-/// JSON keys that repeated others, and are gone.
-const REMOVED: [&str; 8] = [
+/// JSON keys that repeated others or revealed too much, and are gone.
+const REMOVED: [&str; 9] = [
     "attested",
     "attested_to",
     "entries_discarded",
     "has_root_ca_certificate",
     "locked_by",
     "place",
+    "sha256",
     "standing",
     "verdict",
 ];
