@@ -236,10 +236,12 @@ pub(crate) enum Swarm {
         /// The file that `manifest` wrote.
         #[arg(long, value_name = "FILE")]
         manifest: PathBuf,
-        /// Also fails if records were added or segments removed. Pass this unless dockerd has run since: added records
-        /// can undo earlier ones.
+        /// Fails if records were added or segments removed. This is the default.
         #[arg(long)]
         exact: bool,
+        /// Accepts added records and compacted segments. They need no key, and added records can undo earlier ones.
+        #[arg(long, conflicts_with = "exact")]
+        dockerd_has_run: bool,
         /// Prints JSON.
         #[arg(long)]
         json: bool,

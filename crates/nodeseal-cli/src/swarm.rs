@@ -59,8 +59,8 @@ fn act(command: Swarm) -> Result<ExitCode> {
         Swarm::Doctor { state, records, json } => doctor::doctor(&state, records, json),
         Swarm::Clean { state, remove, dry_run: _ } => doctor::clean(&state, remove),
         Swarm::Manifest { state, to } => manifest::create(&state, &to),
-        Swarm::Verify { state, manifest, exact, json } => {
-            manifest::verify(&state, &manifest, exact, json)
+        Swarm::Verify { state, manifest, exact: _, dockerd_has_run, json } => {
+            manifest::verify(&state, &manifest, dockerd_has_run, json)
         }
         Swarm::Salvage { state, to, with, with_unlock_key_file, dry_run } => {
             copy::salvage(&state, &to, (&with, &with_unlock_key_file), dry_run)

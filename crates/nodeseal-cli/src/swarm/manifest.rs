@@ -27,7 +27,7 @@ pub(crate) fn create(state: &State, to: &Path) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-pub(crate) fn verify(state: &State, from: &Path, exact: bool, json: bool) -> Result<ExitCode> {
+pub(crate) fn verify(state: &State, from: &Path, has_run: bool, json: bool) -> Result<ExitCode> {
     let text = match stdio::bounded(from, MAX) {
         Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
             tell!("{} is not a manifest: {error}", from.display());
@@ -68,11 +68,11 @@ pub(crate) fn verify(state: &State, from: &Path, exact: bool, json: bool) -> Res
             say!("{fault}")?;
         }
     }
-    if found.added > 0 {
-        tell!("the added records can undo earlier ones: trust them only if dockerd has run since");
-    }
-    if found.is_intact() && !(exact && (found.added > 0 || found.compacted > 0)) {
-        return Ok(ExitCode::SUCCESS);
+    if found.is_intact() {
+        if has_run || (found.added, found.compacted) == (0, 0) {
+            return Ok(ExitCode::SUCCESS);
+        }
+        tell!("if dockerd has run since the manifest was written, pass --dockerd-has-run");
     }
     tell!(
         "the directory does NOT match the manifest: review the differences before you start \

@@ -117,7 +117,8 @@ fn a_directory_is_compared_with_its_manifest() {
         &wal,
         &segment::encode(&[&frames[..], std::slice::from_ref(state)].concat(), 0).0,
     );
-    assert_eq!((code(&swarm(&capture, &["verify", "--manifest", path])), exact()), (0, 4));
+    assert_eq!((code(&swarm(&capture, &["verify", "--manifest", path])), exact()), (4, 4));
+    assert_eq!(code(&swarm(&capture, &["verify", "--manifest", path, "--dockerd-has-run"])), 0);
 
     // An older copy of the log.
     segment::replace(&wal, &segment::encode(&frames[..frames.len() - 4], 0).0);

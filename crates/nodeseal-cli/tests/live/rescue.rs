@@ -429,7 +429,7 @@ fn dockerd_starts_from_what_went_through_the_native_store() {
         let wrong = UnlockKey::generate().unwrap();
         cluster.continues(Some(&wrong.to_text()));
         // Objects that dockerd added or collected are not faults.
-        cluster.done(&["verify", "--manifest", manifest]);
+        cluster.done(&["verify", "--manifest", manifest, "--dockerd-has-run"]);
         // While it runs, its directory is left alone.
         cluster.start(None);
         let other = cluster.file("other");
