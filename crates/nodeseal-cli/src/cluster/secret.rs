@@ -47,8 +47,8 @@ pub(super) fn update(
     let services = selector::services(&session.cluster, &policy.services)?;
     let nodes = selector::nodes(&session.cluster, &policy.nodes)?;
     let mut selector = secret.selector.clone();
-    selector.services = selected(selector.services, services, any_service);
-    selector.nodes = selected(selector.nodes, nodes, any_node);
+    selector.services = narrowed(selector.services, services, any_service, "service")?;
+    selector.nodes = narrowed(selector.nodes, nodes, any_node, "node")?;
     let labels = words::changed(&secret.labels, labels);
     let mut version = secret.index;
     let mut changes = Vec::new();
@@ -68,20 +68,21 @@ pub(super) fn update(
     print_line(word)
 }
 
-/// Returns the labels required after an update. Given selectors replace the previous ones.
-fn selected(before: Required, given: Required, any: bool) -> Required {
-    if any {
-        Required::new()
-    } else if given.is_empty() {
-        before
-    } else {
-        for key in before.keys().filter(|key| !given.contains_key(*key)) {
-            tell!(
-                "label {key} is no longer required: to keep it, repeat it with the new selectors"
-            );
+/// Returns the labels that a `kind` of object needs after an update. Only `any` lifts a restriction.
+fn narrowed(before: Required, given: Required, any: bool, kind: &str) -> Result<Required> {
+    let mut required = if any { Required::new() } else { before };
+    for (key, value) in given {
+        match (required.entry(key.clone()).or_default(), value) {
+            (Some(old), Some(new)) if *old != new => {
+                return Err(Failure::Refused(format!(
+                    "the secret requires the {kind} label {key}={old}: to replace its {kind} selectors, add \
+                     --any-{kind} and name all that you want"
+                )));
+            }
+            (old, new) => *old = new.or(old.take()),
         }
-        given
     }
+    Ok(required)
 }
 
 /// Returns the key to seal a payload with, after checking Docker's size limits (with Docker's message).

@@ -32,11 +32,11 @@ pub(crate) enum Secret {
         labels: LabelChange,
         #[command(flatten)]
         policy: Policy,
-        /// Allows any service to use the secret.
-        #[arg(long, conflicts_with = "services")]
+        /// Removes the secret's service selectors, before --service-selector adds any.
+        #[arg(long)]
         any_service: bool,
-        /// Allows the secret on any node.
-        #[arg(long, conflicts_with = "nodes")]
+        /// Removes the secret's node selectors, before --node-selector adds any.
+        #[arg(long)]
         any_node: bool,
         #[command(flatten)]
         data: Data,
@@ -122,12 +122,12 @@ pub(crate) enum Secret {
 /// The operator's policy for a secret.
 #[derive(clap::Args)]
 pub(crate) struct Policy {
-    /// Restricts the secret to services with this label. Repeat it to require several. In an update, replaces the
-    /// previous service selectors.
+    /// Restricts the secret to services with this label. Repeat it to require several. An update keeps the
+    /// previous ones.
     #[arg(long = "service-selector", value_name = "KEY[=VALUE]")]
     pub(crate) services: Vec<String>,
-    /// Restricts the secret to nodes with this label. Repeat it to require several. In an update, replaces the
-    /// previous node selectors.
+    /// Restricts the secret to nodes with this label. Repeat it to require several. An update keeps the
+    /// previous ones.
     #[arg(long = "node-selector", value_name = "KEY[=VALUE]")]
     pub(crate) nodes: Vec<String>,
 }

@@ -79,7 +79,7 @@ fn an_option_that_is_ignored_or_withdraws_a_secret_is_reported() {
         ("node add w4 --label a=", 1),
         ("service create two --secret src=other,source=db", 1),
         ("secret update db --node-selector zone=a", 0),
-        ("secret update db --node-selector zone=typo", 1),
+        ("secret update db --any-node --node-selector zone=typo", 1),
         ("node update w1 --label-add zone=typo", 0),
         ("node update w1 --label-rm zone", 1),
     ] {
