@@ -9,7 +9,7 @@ use nodeseal::id::SecretId;
 use nodeseal::secret::SecretBytes;
 use nodeseal::time::Time;
 
-use super::args::List;
+use super::args::{Keep, List};
 use super::list::{self, Field, column};
 use super::session::Session;
 use super::{lookup, output, secret, table, task, words};
@@ -44,14 +44,7 @@ pub(super) fn roll_back(
     refresh: bool,
 ) -> Result<ExitCode> {
     let secret = lookup::secret(&session.cluster, word)?;
-    let earlier = secret.versions.iter().map(|it| it.number).filter(|it| *it < secret.current);
-    let number = to.or_else(|| earlier.clone().max()).ok_or_else(|| {
-        let (name, current) = (&secret.name, secret.current);
-        Failure::Refused(format!(
-            "secret {name} has no version before {current}, the current one: see `secret \
-             versions {name}`"
-        ))
-    })?;
+    let number = to.map_or_else(|| only_earlier(&secret), Ok)?;
     if number == secret.current {
         tell!("version {number} is the current one already");
     } else {
@@ -59,15 +52,21 @@ pub(super) fn roll_back(
         let (secret, version) = (secret.id.clone(), secret.index);
         session.propose(Request::update_secret(secret, version, change))?;
     }
-    if to.is_none() && secret.versions.len() > 2 {
-        tell!(
-            "chose version {number}, the next lower number, which need not be the one that was \
-             current before: see `secret versions {}`, and choose another with --to",
-            secret.name
-        );
-    }
     warn_of_leak(&session.cluster, &secret, number);
     follow(session, &secret.id, refresh, number)
+}
+
+/// Returns the version for a rollback that names none. The state does not record which ones were rejected, and only the
+/// first cannot have been rolled back.
+fn only_earlier(SecretInfo { name, current, versions, .. }: &SecretInfo) -> Result<u64> {
+    let why = match versions.iter().map(|it| it.number).filter(|it| it < current).max() {
+        Some(1) => return Ok(1),
+        Some(number) => format!(
+            "version {number} of {name} may have been rolled back before: name a version with --to"
+        ),
+        None => format!("secret {name} has no version before {current}, the current one"),
+    };
+    Err(Failure::Refused(format!("{why}; see `secret versions {name}`")))
 }
 
 /// Warns of the references that go back to a version that may have leaked.
@@ -136,8 +135,8 @@ pub(super) fn list(cluster: &Cluster, word: &str, list: &List) -> Result<ExitCod
     list::print(list, &FIELDS, &secret.versions.iter().map(row).collect::<Vec<_>>())
 }
 
-/// Removes unused versions, except the newest `keep`. Prints `NAME VERSION` for each.
-pub(super) fn prune(session: &mut Session, words: &[String], keep: usize) -> ExitCode {
+/// Removes unused versions, except those to `keep`. Prints `NAME VERSION` for each.
+pub(super) fn prune(session: &mut Session, words: &[String], keep: &Keep) -> ExitCode {
     let (users, mut count) = (users(&session.cluster), 0);
     let code = output::all(words, |word| prune_one(session, word, keep, &users, &mut count));
     output::tell_removed("versions", count);
@@ -147,27 +146,39 @@ pub(super) fn prune(session: &mut Session, words: &[String], keep: usize) -> Exi
 fn prune_one(
     session: &mut Session,
     word: &str,
-    keep: usize,
+    keep: &Keep,
     users: &Users,
     count: &mut usize,
 ) -> Result<()> {
     let SecretInfo { id, name, current, versions, .. } = lookup::secret(&session.cluster, word)?;
-    let numbers = versions.iter().map(|version| version.number);
-    let unused =
-        numbers.filter(|number| *number != current && !users.contains_key(&(id.clone(), *number)));
-    let unused: Vec<u64> = unused.collect();
+    let numbers = Vec::from_iter(versions.iter().map(|version| version.number));
+    if let Some(absent) = keep.versions.iter().find(|it| !numbers.contains(it)) {
+        return Err(Failure::Refused(format!(
+            "secret {name} has no version {absent}, so none was removed: see `secret versions {name}`"
+        )));
+    }
+    let is_needed = |number: &u64| {
+        *number == current
+            || users.contains_key(&(id.clone(), *number))
+            || keep.versions.contains(number)
+    };
+    let unused = Vec::from_iter(numbers.into_iter().filter(|number| !is_needed(number)));
+    if unused.len() <= keep.count {
+        return Ok(());
+    }
+    // The state does not record which versions were rejected.
+    if keep.count > 0 {
+        return Err(Failure::Refused(format!(
+            "secret {name} has the unused versions {unused:?}, and any may be the last good one: name those to keep \
+             with --keep-version"
+        )));
+    }
     // A closed output must not keep old payloads.
     let mut printed = Ok(());
-    let (removed, kept) = unused.split_at(unused.len().saturating_sub(keep));
-    for number in removed {
+    for number in &unused {
         session.propose(Request::remove_version(id.clone(), *number))?;
         *count += 1;
         printed = printed.and_then(|()| stdio::write_out(format!("{name} {number}\n").as_bytes()));
-    }
-    if !removed.is_empty() && !kept.is_empty() {
-        tell!(
-            "{name}: kept the unused versions with the highest numbers, {kept:?}, which need not be the last that were current"
-        );
     }
     printed
 }

@@ -96,7 +96,7 @@ pub(crate) enum Secret {
     Rollback {
         /// The secret's name, ID or ID prefix.
         secret: String,
-        /// The version to make current. Defaults to the next lower number, even if that was rolled back before.
+        /// The version to make current. You may omit it if version 1 is the only earlier one.
         #[arg(long, value_name = "VERSION")]
         to: Option<u64>,
         #[command(flatten)]
@@ -111,12 +111,22 @@ pub(crate) enum Secret {
         /// The secrets' names, IDs or ID prefixes.
         #[arg(required = true)]
         secrets: Vec<String>,
-        /// Keeps this many unused versions: those with the highest numbers, even if they were rolled back.
-        #[arg(long, value_name = "NUMBER", default_value_t = 0)]
-        keep: usize,
+        #[command(flatten)]
+        keep: Keep,
         #[command(flatten)]
         data: Data,
     },
+}
+
+/// The unused versions that a pruning keeps.
+#[derive(clap::Args)]
+pub(crate) struct Keep {
+    /// Keeps this version. Repeat it to keep several.
+    #[arg(long = "keep-version", value_name = "VERSION")]
+    pub(crate) versions: Vec<u64>,
+    /// Keeps this many unused versions. If a secret has more, the command removes none, and asks which to keep.
+    #[arg(long = "keep", value_name = "NUMBER", default_value_t = 0, conflicts_with = "versions")]
+    pub(crate) count: usize,
 }
 
 /// The operator's policy for a secret.

@@ -76,6 +76,7 @@ fn facts(output: &[u8]) -> BTreeSet<String> {
 fn upgraded(command: &str) -> String {
     let steps = [
         ("unlock ", "remove-lock "),
+        ("secret rollback db ", "secret rollback db --to 2 "),
         ("init --data-dir unlocked", "init --no-lock --data-dir unlocked"),
     ];
     let step = steps.iter().find_map(|(old, new)| Some([new, command.strip_prefix(old)?].concat()));

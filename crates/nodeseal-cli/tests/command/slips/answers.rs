@@ -18,20 +18,45 @@ fn refusal(place: &Place, line: &str) -> String {
 }
 
 #[test]
-fn a_choice_among_versions_is_reported() {
-    for (versions, line, printed, messages) in [
-        (2, "secret rollback db", "1\n", 0),
-        (3, "secret rollback db", "2\n", 1),
-        (3, "secret rollback db --to 2", "2\n", 0),
-        (3, "secret rollback db --to 3", "3\n", 1),
-        (2, "secret prune db --keep 1", "", 0),
-        (3, "secret prune db --keep 1", "db 1\n", 2),
-        (3, "secret prune db", "db 1\ndb 2\n", 1),
+fn the_operator_chooses_among_versions() {
+    for (versions, line, printed) in [
+        (2, "secret rollback db", Some("1")),
+        (3, "secret rollback db", None),
+        (3, "secret rollback db --to 2", Some("2")),
+        (2, "secret prune db --keep 1", Some("")),
+        (3, "secret prune db --keep 1", None),
+        (3, "secret prune db --keep-version 1", Some("db 2")),
+        (3, "secret prune db --keep-version 4", None),
+        (3, "secret prune db", Some("db 1\ndb 2")),
     ] {
-        let output = with_versions(versions).run(line);
-        assert_eq!((code(&output), &*output.stdout), (0, printed.as_bytes()), "{line}");
-        assert_eq!(text(&output.stderr).lines().count(), messages, "{line}");
+        let place = with_versions(versions);
+        let before = place.json("secret inspect db");
+        match printed {
+            Some(printed) => assert_eq!(place.ok(line), printed),
+            None => assert_eq!(
+                (place.code(line), place.json("secret inspect db")),
+                (1, before),
+                "{line}"
+            ),
+        }
     }
+}
+
+#[test]
+fn a_rollback_does_not_return_to_a_rejected_version_that_a_task_has_kept() {
+    let place = with_versions(2);
+    place.write("payload", b"third");
+    for line in [
+        "service create web --secret db",
+        "task run web --node w1",
+        "secret rollback db",
+        "secret rotate db payload",
+        "secret prune db",
+    ] {
+        place.ok(line);
+    }
+    assert_eq!(place.ok("secret versions db --quiet"), "2\n3");
+    assert_eq!(place.code("secret rollback db"), 1);
 }
 
 #[test]
