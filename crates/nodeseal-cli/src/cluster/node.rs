@@ -56,7 +56,7 @@ pub(super) fn update(session: &mut Session, word: &str, change: &LabelChange) ->
             "key {key} doesn't exist in node's labels; run `node inspect {node}` to see them"
         )));
     }
-    let labels = words::changed(&labels, change);
+    let labels = words::changed(&labels, change)?;
     session.propose(Request::put_node(node.clone(), labels, None))?;
     task::tell_withheld(&session.cluster, session.cluster.tasks_on(&node));
     print_line(word)

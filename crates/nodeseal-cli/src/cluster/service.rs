@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use nodeseal::cluster::{Cluster, Found, Request, ServiceInfo};
+use nodeseal::cluster::{Cluster, Request, ServiceInfo};
 use nodeseal::grant::edit_references;
 use nodeseal::id::ServiceId;
 
@@ -43,7 +43,7 @@ pub(super) fn update(
         names.extend(referenced(&session.cluster, &service, word)?);
     }
     let references = edit_references(&service.references, &names, &add)?;
-    let labels = words::changed(&service.labels, labels);
+    let labels = words::changed(&service.labels, labels)?;
     // Every update discards the rollback target. An update without options is meant to do just that, but one whose
     // options change nothing is skipped.
     if nothing_asked || (&references, &labels) != (&service.references, &service.labels) {
@@ -66,16 +66,15 @@ pub(super) fn update(
 fn referenced<'a>(cluster: &Cluster, service: &'a ServiceInfo, word: &str) -> Result<Vec<&'a str>> {
     // The name comes first, because it may be the id of another secret.
     let named = service.references.iter().find(|it| it.name.eq_ignore_ascii_case(word));
-    let id = match (named, cluster.find_secret(word)) {
-        (Some(named), _) => Some(named.secret.clone()),
-        (None, Found::None) => None,
-        (None, Found::One(it)) if service.references.iter().all(|one| one.secret != it.id) => None,
-        (None, _) => Some(lookup::secret(cluster, word)?.id),
+    // A mistyped name must not pass for a revocation.
+    let id = match named {
+        Some(named) => named.secret.clone(),
+        None => lookup::secret(cluster, word)?.id,
     };
-    let found = service.references.iter().filter(|it| Some(&it.secret) == id.as_ref());
+    let found = service.references.iter().filter(|it| it.secret == id);
     let names: Vec<&str> = found.map(|it| it.name.as_str()).collect();
     if names.is_empty() {
-        // As in Docker, this is not an error.
+        // No error, so that a revocation can be repeated.
         tell!("service {} has no secret {word}", service.name);
     }
     Ok(names)

@@ -40,22 +40,24 @@ pub(super) fn labels(texts: &[String]) -> Labels {
 }
 
 /// Returns the labels after a change. Removal wins if a label is both added and removed.
-pub(super) fn changed(labels: &Labels, change: &LabelChange) -> Labels {
+pub(super) fn changed(labels: &Labels, change: &LabelChange) -> Result<Labels> {
     let (mut labels, added) = (labels.clone(), self::labels(&change.add));
     for key in &change.remove {
         if added.contains_key(key) {
             tell!("warning: label {key} is both added and removed, so it is removed");
+        } else if key.contains('=') && !labels.contains_key(key) {
+            return Err(usage(format!(
+                "invalid label '{key}': --label-rm takes a key, without its value"
+            )));
         } else if !labels.contains_key(key) {
-            tell!(
-                "warning: there is no label {key} to remove: --label-rm takes a key, without its value"
-            );
+            tell!("there is no label {key} to remove");
         }
     }
     labels.extend(added);
     for key in &change.remove {
         labels.remove(key);
     }
-    labels
+    Ok(labels)
 }
 
 /// Formats labels as Docker's lists do.

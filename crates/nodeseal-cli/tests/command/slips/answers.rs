@@ -94,7 +94,6 @@ fn an_option_that_is_ignored_or_withdraws_a_secret_is_reported() {
     for (line, messages) in [
         ("service create web --label a=1 --label b=1 --secret db", 0),
         ("task run web --node w1", 0),
-        ("service update web --label-rm a=1", 1),
         ("service update web --label-rm a", 0),
         ("service update web", 1),
         ("secret update db --label-rm absent", 1),
@@ -109,6 +108,27 @@ fn an_option_that_is_ignored_or_withdraws_a_secret_is_reported() {
         ("node update w1 --label-rm zone", 1),
     ] {
         assert_eq!(place.messages(line), messages, "{line}");
+    }
+}
+
+#[test]
+fn a_mistyped_revocation_fails_and_a_repeated_one_succeeds() {
+    let place = with_versions(1);
+    place.ok("service create web --label tier=db --secret db");
+    let before = place.json("service inspect web");
+    for (line, code) in [
+        ("service update web --label-rm tier --secret-rm no-such", 1),
+        ("service update web --secret-rm db --label-rm tier=db", 2),
+        ("secret update db --label-rm tier=db", 2),
+    ] {
+        assert_eq!(
+            (place.code(line), place.json("service inspect web")),
+            (code, before.clone()),
+            "{line}"
+        );
+    }
+    for _ in 0..2 {
+        place.ok("service update web --secret-rm db --label-rm tier");
     }
 }
 
