@@ -96,9 +96,8 @@ pub(super) fn payload_key(session: &Session, payload: &SecretBytes) -> Result<Pa
         )));
     }
     if is_blank(payload.expose()) {
-        tell!(
-            "warning: the payload is only white space, as from an empty variable: check the file or the pipe"
-        );
+        let why = "the payload is only white space, as from an empty variable: check the file or the pipe";
+        return Err(Failure::Refused(why.to_owned()));
     }
     let key = session.cluster.payload_key();
     key.ok_or_else(|| {

@@ -73,18 +73,17 @@ fn a_rollback_to_before_a_leak_is_reported() {
 }
 
 #[test]
-fn a_blank_payload_is_accepted_with_a_warning() {
+fn a_blank_payload_is_refused() {
     let place = with_versions(1);
     let blank: [&[u8]; 5] =
         [b"\n", b" \t\r\n", b"\xef\xbb\xbf\r\n", b"\xff\xfe\r\0\n\0", b"\xc2\xa0"];
     for (n, payload) in blank.into_iter().chain([&b" x\n"[..], b"\xff", b"\0"]).enumerate() {
         place.write("payload", payload);
         for line in [&format!("secret create s{n} payload"), "secret rotate db payload"] {
-            assert_eq!(place.messages(line), usize::from(n < blank.len()), "{payload:?}");
+            assert_eq!(place.code(line), i32::from(n < blank.len()), "{payload:?}");
         }
-        let sizes = place.ok(&format!("secret versions s{n} --format '{{{{.Size}}}}'"));
-        assert_eq!(sizes, payload.len().to_string());
     }
+    assert_eq!(place.ok("secret versions db --format '{{.Size}}'"), "1\n3\n1\n1");
 }
 
 #[test]
