@@ -219,6 +219,8 @@ fn enroll(cluster: &Cluster, record: &LockRecord, card: &RecoveryCard) -> Step {
     } else if is_exposed {
         // The old key goes first, because it could read the new one's card.
         set(record.without_recovery()?)
+    } else if record.has_recovery() {
+        return Err(KeyRefusal::HasRecoveryKey.into());
     } else if !cluster.all_locked() {
         // Their logs would store the card under an exposed DEK.
         KeyStep::Wait(cluster.not_locked().cloned().collect())

@@ -310,6 +310,20 @@ fn dropping_a_recovery_key_declines_unless_it_has_leaked_or_the_lock_goes_with_i
 }
 
 #[test]
+fn a_second_recovery_key_does_not_void_the_first() {
+    let ([key], [first, second]) = (keys(), [(); 2].map(|()| RecoveryKey::generate().unwrap()));
+    let node = Node::new(Some(&key));
+    let enroll = |recovery: &RecoveryKey| KeyIntent::enroll_recovery(&recovery.card(), &key);
+    node.change(&enroll(&first));
+    assert_eq!(node.refused(&enroll(&second)), KeyRefusal::HasRecoveryKey);
+    node.change(&enroll(&first));
+    assert_eq!(node.opens([&first, &second]), [true, false]);
+    node.change(&KeyIntent::drop_recovery(&key));
+    node.change(&enroll(&second));
+    assert_eq!(node.opens([&first, &second]), [false, true]);
+}
+
+#[test]
 fn a_drop_that_a_leak_overtakes_does_not_decline() {
     let [first, second] = keys();
     let node = Node::new(Some(&first));

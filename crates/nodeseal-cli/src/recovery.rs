@@ -58,8 +58,8 @@ pub(crate) enum Recovery {
     },
     /// Lets a recovery key open an embedded store and its later backups, in place of any other recovery key.
     ///
-    /// The unlock key keeps working. A store has only one recovery key, so the previous one is removed for good: it and
-    /// its shares then open only earlier backups, and it cannot be enrolled again.
+    /// The unlock key keeps working. A store has only one recovery key, so run `recovery drop` first to replace it.
+    /// Only a key that a leak has exposed is replaced without that.
     Enroll {
         /// The file with the key's card.
         card: PathBuf,

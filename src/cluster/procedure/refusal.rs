@@ -33,6 +33,8 @@ pub enum KeyRefusal {
     KeepsLeakedKey,
     /// The recovery key is exposed, or is one of the last 64 that were removed.
     RecoveryKeyUsed,
+    /// Another recovery key is enrolled, and a cluster has only one.
+    HasRecoveryKey,
     /// The request replaces an exposed recovery key, which could then read its successor's card.
     RecoveryExposed,
     /// The key that was presented does not show that the caller could open the key files afterward.
@@ -76,6 +78,9 @@ impl fmt::Display for KeyRefusal {
             }
             Self::RecoveryKeyUsed => {
                 "this recovery key is exposed, or was removed before: make a new one"
+            }
+            Self::HasRecoveryKey => {
+                "another recovery key is enrolled: to void that key and its shares for good, drop it first"
             }
             Self::RecoveryExposed => {
                 "the old recovery key is exposed, and could read the new one: remove it first"

@@ -155,7 +155,7 @@ pub(super) fn withdraw(session: &mut Session) -> Result<ExitCode> {
     change(session, &intent).inspect(|_| tell!("{DISCARDED}"))
 }
 
-/// Lets a recovery key open the store and its backups, in place of any other recovery key.
+/// Lets a recovery key open the store and its backups, in place of an exposed one.
 pub(super) fn enroll(session: &mut Session, card: &RecoveryCard) -> Result<ExitCode> {
     let intent = KeyIntent::enroll_recovery(card, session.credential()?);
     let (had_recovery, before) = (has(session, LockRecord::has_recovery), session.lock_version());
@@ -173,8 +173,9 @@ pub(super) fn enroll(session: &mut Session, card: &RecoveryCard) -> Result<ExitC
 pub(super) fn drop_recovery(session: &mut Session, leaked: bool) -> Result<ExitCode> {
     let drop = if leaked { KeyIntent::drop_leaked_recovery } else { KeyIntent::drop_recovery };
     let intent = drop(session.credential()?);
-    // If only the key file had one, an earlier attempt was interrupted.
-    if !session.had_recovery && !has(session, LockRecord::has_recovery) {
+    // If only the key file had one, or a duty asks for a new one, this repeats an earlier attempt.
+    let is_repeated = session.had_recovery || session.duties().contains(&Duty::EnrollRecoveryKey);
+    if !is_repeated && !has(session, LockRecord::has_recovery) {
         return Err(Failure::Refused(
             "the store has no recovery key: unless an earlier command dropped it, check --data-dir"
                 .to_owned(),

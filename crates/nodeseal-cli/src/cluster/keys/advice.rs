@@ -22,6 +22,7 @@ impl From<KeyRefusal> for Failure {
                 "; if that is lost, keep a pending one with `unlock-key confirm`, or run \
                  `unlock-key rotate` first and use the new one"
             }
+            KeyRefusal::HasRecoveryKey => ", with `recovery drop`",
             KeyRefusal::Lagging(_) => "; run `status` to see what ends the exposure",
             _ => "",
         };

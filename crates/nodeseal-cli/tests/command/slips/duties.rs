@@ -115,6 +115,7 @@ fn status_asks_for_a_recovery_key_that_a_leak_has_taken_until_the_operator_decli
     assert!(!asks("key"));
     place.ok("unlock-key rotate --leaked --to second --unlock-key-file key");
     place.ok("recovery drop --unlock-key-file second");
+    place.ok("recovery drop --unlock-key-file second");
     assert!(asks("second"));
     place.ok("recovery decline --unlock-key-file second");
     assert!(!asks("second"));
