@@ -21,7 +21,7 @@ pub struct DeliveryOptions {
     pub(super) disk: bool,
     pub(super) plain: bool,
     pub(super) context: Option<String>,
-    pub(super) propagation: bool,
+    pub(super) same_namespace: bool,
     pub(super) offset: (u32, u32),
 }
 
@@ -46,17 +46,18 @@ impl DeliveryOptions {
         self
     }
 
-    /// Refuses to deliver or update a tmpfs that lacks [`Missing::Propagation`](super::Missing::Propagation), with
-    /// [`Error::Unsupported`](crate::Error::Unsupported). Withdrawals continue. Use this if the runtime runs on the
-    /// host. It has no effect with [`DeliveryOptions::in_place`].
+    /// Declares that the runtime runs in this process's mount namespace.
+    ///
+    /// Otherwise a tmpfs that lacks [`Missing::Propagation`](super::Missing::Propagation) is neither delivered nor updated,
+    /// and the call fails with [`Error::Unsupported`](crate::Error::Unsupported). Withdrawals continue.
     ///
     /// # Examples
     ///
     /// ```
-    /// let options = nodeseal::delivery::DeliveryOptions::new().require_propagation();
+    /// let options = nodeseal::delivery::DeliveryOptions::new().same_namespace();
     /// ```
-    pub const fn require_propagation(mut self) -> Self {
-        self.propagation = true;
+    pub const fn same_namespace(mut self) -> Self {
+        self.same_namespace = true;
         self
     }
 

@@ -118,9 +118,10 @@ impl ErrorCause {
             Self::Swap | Self::SelinuxContext => {
                 "check the delivery's options against what this kernel supports"
             }
-            Self::Propagation | Self::OwnerOffset => {
-                "check the delivery's options against the runtime's namespaces"
+            Self::Propagation => {
+                "deliver from outside the sandbox, or set DeliveryOptions::same_namespace if the runtime is inside it"
             }
+            Self::OwnerOffset => "check the delivery's options against the runtime's namespaces",
             // These messages name their own remedy.
             Self::KeyCommand | Self::StoredKeys | Self::EncodedValue => return None,
         })

@@ -40,7 +40,7 @@ pub enum ErrorCause {
     NothingToSalvage,
     /// The delivery's options forbid swapping, and the tmpfs may be swapped.
     Swap,
-    /// The delivery's options require propagation, and a mount would not reach the host.
+    /// A delivery's mount would not reach the host.
     Propagation,
     /// A file's owner is out of range with the delivery's offset.
     OwnerOffset,

@@ -118,7 +118,7 @@ fn peers_and_slaves_get_a_read_only_mount() {
             assert!(!lacks(delivery, &Missing::ReadOnlyElsewhere));
             assert!(!lacks(delivery, &Missing::Propagation));
         };
-        let deliveries = host.open(DeliveryOptions::new().require_propagation());
+        let deliveries = host.open(DeliveryOptions::new());
         let delivery = deliver(&deliveries).unwrap();
         check(&delivery, b"one");
         delivery.detach();
@@ -194,11 +194,11 @@ fn a_mount_that_was_attached_writable_is_reported_and_closed() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_mount_that_does_not_reach_the_host_is_reported() {
-    isolated("namespaces::a_mount_that_does_not_reach_the_host_is_reported", |_| {
+fn a_runtime_in_the_same_namespace_needs_no_propagation() {
+    isolated("namespaces::a_runtime_in_the_same_namespace_needs_no_propagation", |_| {
         let host = Host::new();
         let outside = host.sandbox();
-        let deliveries = host.open(DeliveryOptions::new());
+        let deliveries = host.open(DeliveryOptions::new().same_namespace());
         let delivery = deliver(&deliveries).unwrap();
         let file = delivery.path().join("a");
         assert!(!outside.sees(&file).exists() && lacks(&delivery, &Missing::Propagation));
@@ -213,16 +213,16 @@ fn a_mount_that_does_not_reach_the_host_is_reported() {
 
 #[test]
 #[ignore = "needs root"]
-fn propagation_can_be_required() {
-    isolated("namespaces::propagation_can_be_required", |_| {
+fn a_mount_that_would_not_reach_the_host_is_refused() {
+    isolated("namespaces::a_mount_that_would_not_reach_the_host_is_refused", |_| {
         let is_refusal = |error| matches!(error, DeliveryError::Other(Error::Unsupported { .. }));
-        let strict = || DeliveryOptions::new().require_propagation();
+        let strict = DeliveryOptions::new;
         let host = Host::new();
         let outside = host.sandbox();
         assert!(is_refusal(deliver(&host.open(strict())).unwrap_err()));
         assert_empty(&host.path().join("secrets"));
 
-        deliver(&host.open(DeliveryOptions::new())).unwrap().detach();
+        deliver(&host.open(strict().same_namespace())).unwrap().detach();
         let mut delivery = recover(&host.open(strict()));
         assert!(is_refusal(update(&mut delivery).unwrap_err()));
         assert_eq!(fs::read(delivery.path().join("a")).unwrap(), b"one");
@@ -242,7 +242,7 @@ fn a_mount_that_came_from_the_host_is_updated_there() {
         deliver(&host.open(DeliveryOptions::new())).unwrap().detach();
         let (outside, task) = (host.sandbox(), host.path().join("secrets/t1"));
         run(Command::new("mount").arg("--make-slave").arg(&task));
-        let mut delivery = recover(&host.open(DeliveryOptions::new().require_propagation()));
+        let mut delivery = recover(&host.open(DeliveryOptions::new()));
         update(&mut delivery).unwrap();
         assert_eq!(fs::read(outside.sees(&task.join("a"))).unwrap(), b"two");
     });

@@ -143,11 +143,14 @@ pub(crate) struct Deliver {
     /// Refuses to deliver if the kernel does not accept the `noswap` mount option.
     #[arg(long)]
     pub(crate) require_no_swap: bool,
-    /// Refuses to deliver if the mounts would not reach the host, as in a hardened systemd unit.
+    /// Refuses to deliver if the mounts would not reach the host, as in a hardened systemd unit. This is the default.
     ///
     /// If the host's own mounts are private, that cannot be detected.
     #[arg(long)]
     pub(crate) require_propagation: bool,
+    /// Delivers although the mounts do not reach the host, for a runtime in this mount namespace.
+    #[arg(long, conflicts_with = "require_propagation")]
+    pub(crate) same_namespace: bool,
     /// Adds this number to each file's uid, for containers in a user namespace (`userns-remap`). Needs
     /// --gid-offset.
     #[arg(long, value_name = "UID", requires = "gid_offset")]

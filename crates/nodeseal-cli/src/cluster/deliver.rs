@@ -134,13 +134,8 @@ fn report(done: Reconciliation) {
         }
     }
     done.removed.iter().for_each(|name| tell!("withdrew the secrets of {name}"));
-    done.missing.iter().for_each(|one| tell!("{one}"));
-    if done.missing.contains(&Missing::Propagation) {
-        tell!(
-            "unless the runtime shares this namespace, run `deliver` outside the sandbox or use \
-             --in-place; --require-propagation makes this an error"
-        );
-    }
+    // Without --same-namespace, that one is an error.
+    done.missing.iter().filter(|one| **one != Missing::Propagation).for_each(|one| tell!("{one}"));
 }
 
 /// Explains why the node keeps its secrets.
@@ -212,8 +207,8 @@ fn unopened_dir(command: &Deliver, error: DeliveryError) -> Failure {
 fn options(command: &Deliver) -> DeliveryOptions {
     let (uid, gid) = command.uid_offset.zip(command.gid_offset).unwrap_or_default();
     let mut options = DeliveryOptions::new().id_offset(uid, gid);
-    if command.require_propagation {
-        options = options.require_propagation();
+    if command.same_namespace {
+        options = options.same_namespace();
     }
     if command.require_no_swap {
         options = options.require_no_swap();

@@ -21,7 +21,7 @@ pub(super) fn after_error(error: &Error) -> String {
             "; omit --require-no-swap if the secrets may be swapped"
         }
         Error::Unsupported { cause: Some(ErrorCause::Propagation), .. } => {
-            "; run `deliver` outside the sandbox, or use --in-place"
+            "; run `deliver` outside the sandbox, use --in-place, or pass --same-namespace if the runtime is inside it"
         }
         Error::Unsupported { cause: Some(ErrorCause::OwnerOffset), .. } => {
             "; check --uid-offset and --gid-offset"

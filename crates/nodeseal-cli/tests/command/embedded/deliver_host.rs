@@ -46,8 +46,8 @@ fn owners_follow_the_offsets() {
 
 #[test]
 #[ignore = "needs root"]
-fn mounts_that_do_not_reach_the_host_are_reported_or_refused() {
-    let name = "embedded::deliver_host::mounts_that_do_not_reach_the_host_are_reported_or_refused";
+fn mounts_that_do_not_reach_the_host_are_refused() {
+    let name = "embedded::deliver_host::mounts_that_do_not_reach_the_host_are_refused";
     isolated(name, |_| {
         let (data, task) = with_task("db");
         let [host, unit] = ["host", "unit"].map(|name| data.dir.path().join(name));
@@ -58,16 +58,14 @@ fn mounts_that_do_not_reach_the_host_are_reported_or_refused() {
         succeeds(Command::new("mount").args(["--bind", "--make-slave"]).args([&host, &unit]));
         let file = |side: &Path| side.join("secrets").join(&task).join("db");
 
-        let warned = deliver(&data, &unit.join("warned"), &[]);
-        assert!(warned.status.success() && unit.join("warned").join(&task).join("db").exists());
-        assert!(err(&warned).contains("--require-propagation"), "{}", err(&warned));
-        let refused = deliver(&data, &unit.join("secrets"), &["--require-propagation"]);
+        let inside = deliver(&data, &unit.join("inside"), &["--same-namespace"]);
+        assert!(inside.status.success() && unit.join("inside").join(&task).join("db").exists());
+        let refused = deliver(&data, &unit.join("secrets"), &[]);
         assert!(
             refused.status.code() == Some(1) && refused.stdout.is_empty() && !file(&unit).exists()
         );
         let served = deliver(&data, &host.join("secrets"), &["--require-propagation"]);
         assert!(served.status.success() && file(&unit).exists(), "{}", err(&served));
-        assert!(!err(&served).contains("--require-propagation"));
         succeeds(Command::new("umount").arg("--lazy").args([&unit, &host]));
     });
 }
