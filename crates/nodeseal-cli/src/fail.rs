@@ -28,6 +28,8 @@ pub(crate) enum Failure {
     Io(PathBuf, io::Error),
     /// No key could be read from the file, for the given reason.
     UnlockKey(PathBuf, String),
+    /// The key file has no slot for this kind of key.
+    NoSlot(&'static str),
     /// The operator interrupted the prompt for a key.
     Canceled,
     NoSuchSecret(String),
@@ -109,7 +111,7 @@ impl Failure {
             | Self::NotUpgraded(..)
             | Self::OlderLog { .. } => ExitCode::from(CORRUPTED),
             Self::Usage(_) => ExitCode::from(USAGE),
-            Self::UnlockKey(..) | Self::Canceled => ExitCode::from(KEY),
+            Self::UnlockKey(..) | Self::NoSlot(_) | Self::Canceled => ExitCode::from(KEY),
             Self::Io(..)
             | Self::NoSuchSecret(_)
             | Self::Refused(_)
@@ -188,6 +190,7 @@ impl fmt::Display for Failure {
             Self::UnlockKey(path, why) => {
                 write!(f, "{}: {why}; check the path and the file's contents", path.display())
             }
+            Self::NoSlot(kind) => write!(f, "the store has no {kind}: pass its unlock key"),
             Self::Canceled => f.write_str("interrupted at the prompt"),
             Self::Refused(why) | Self::Usage(why) => f.write_str(why),
             Self::Log(error, dir) => {

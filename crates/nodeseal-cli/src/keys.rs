@@ -124,7 +124,7 @@ pub(crate) fn open(
     access: Access,
     sink: Option<Arc<dyn Sink>>,
 ) -> Result<Keyring> {
-    let identity = inspect(dir)?.identity;
+    let KeyFileInspection { identity, slots, .. } = inspect(dir)?;
     // An operator who has an unlock key expects a locked file.
     let policy = if key.is_some() { LockPolicy::Locked } else { LockPolicy::Any };
     let opened = match access {
@@ -143,8 +143,23 @@ pub(crate) fn open(
                 Some(sink) => locked.audited(sink),
                 None => locked,
             };
-            Ok(key.unlock(locked)?)
+            key.unlock(locked).map_err(|error| match (error, absent(key, &slots)) {
+                (Error::WrongKey, Some(kind)) => Failure::NoSlot(kind),
+                (error, _) => error.into(),
+            })
         }
+    }
+}
+
+/// Returns the name of this kind of key, if the key file has no slot for one.
+fn absent(key: &Key, slots: &[SlotInfo]) -> Option<&'static str> {
+    let lacks = |is_slot: fn(&SlotInfo) -> bool| !slots.iter().any(is_slot);
+    match key {
+        Key::Recovery(_) if lacks(|it| matches!(it, SlotInfo::Recovery)) => Some("recovery key"),
+        Key::Passphrase(_) if lacks(|it| matches!(it, SlotInfo::Passphrase(_))) => {
+            Some("passphrase")
+        }
+        _ => None,
     }
 }
 

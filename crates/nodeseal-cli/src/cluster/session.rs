@@ -65,6 +65,8 @@ pub(super) struct Session {
     pub(super) confirmed: bool,
     /// The key file had a recovery key before the store was opened.
     pub(super) had_recovery: bool,
+    /// The audit file was unusable when the store was opened, and the operator has been told why.
+    lacks_audit: bool,
     /// The key change that an earlier command left half done.
     unfinished: Option<Unfinished>,
     /// The key that opened the store, for the commands that may need it.
@@ -157,6 +159,7 @@ impl Session {
         }
         Self {
             unfinished: Unfinished::find(keys, &cluster),
+            lacks_audit: replica.duties(replica.store()).contains(&Duty::RepairAudit),
             cluster,
             replica,
             by,
@@ -190,10 +193,21 @@ impl Session {
         let outcome = self.replica.propose(&self.by, request);
         self.cluster = self.replica.view();
         let is_applied = self.cluster.applied() > before;
-        let outcome = outcome.inspect_err(|error| self.report(error, is_applied))?;
+        let outcome = outcome.inspect_err(|error| self.report(error, is_applied));
+        let outcome = outcome.map_err(|error| self.explain(error))?;
         match outcome.result {
             Ok(()) => Ok(outcome),
             Err(refusal) => Err(refusal.into()),
+        }
+    }
+
+    /// The library reports an audit file that did not open like a write that has failed.
+    pub(super) fn explain(&self, error: impl Into<Failure>) -> Failure {
+        match error.into() {
+            Failure::Library(Error::Poisoned) if self.lacks_audit => {
+                Failure::Refused("the audit file cannot be used".to_owned())
+            }
+            other => other,
         }
     }
 
@@ -314,9 +328,11 @@ impl Session {
         }
         // Last, because anyone can add to them, and on a full disk they would take the space of a revocation.
         if let Err(failure) = self.attempts.take(|events| self.replica.audit().record_all(events)) {
-            tell!("could not move the failed unlocks to the audit file: {failure}");
+            tell!("could not move the failed unlocks to the audit file: {}", self.explain(failure));
         }
-        if let Err(error) = self.replica.close() {
+        if let Err(error) = self.replica.close()
+            && !self.lacks_audit
+        {
             tell!("could not record the audit file's position in the log: {error}");
         }
         self.turn

@@ -205,7 +205,7 @@ pub(super) fn removing(
         let event = event(session, Action::UnlockMethodChanged, format!("remove {name}"));
         session.audit().record(&event).or_else(|error| {
             // Later writes report only that an earlier one has failed.
-            tell!("warning: {error}");
+            tell!("warning: {}", session.explain(error));
             Files::of(session.dir()).attempts().note(&event)
         })
     };

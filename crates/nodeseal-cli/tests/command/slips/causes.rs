@@ -156,3 +156,36 @@ fn a_lost_directory_has_one_refusal_for_readers_and_writers() {
     place.shell("rm -r data/log");
     assert_eq!(place.refusal("secret rm @", "absent"), place.refusal("secret ls", "absent"));
 }
+
+#[test]
+fn a_kind_of_key_that_the_store_lacks_is_named() {
+    let place = Place::locked();
+    place.write("phrase", b"a long phrase");
+    place.ok("recovery new --to recovery");
+    for (option, kind) in
+        [("--passphrase-file phrase", "passphrase"), ("--unlock-key-file recovery", "recovery key")]
+    {
+        let output = place.run(&format!("secret ls {option}"));
+        assert!(
+            code(&output) == 3 && text(&output.stderr).contains(&format!("no {kind}")),
+            "{output:?}"
+        );
+    }
+}
+
+#[test]
+fn a_missing_audit_file_is_not_taken_for_a_failed_write() {
+    let place = Place::locked();
+    place.write("payload", b"a long phrase");
+    place.ok("secret create db payload --unlock-key-file key");
+    place.ok("unlock-method add passphrase --unlock-key-file key <payload");
+    fs::remove_file(place.path("data/audit.log")).unwrap();
+    // A failed attempt waits to be recorded.
+    place.ok("recovery new --to recovery");
+    assert_eq!(place.code("secret ls --unlock-key-file recovery"), 3);
+    for line in ["secret update db --label-add a=b", "unlock-method rm passphrase", "secret rm db"]
+    {
+        let output = place.run(&format!("{line} --unlock-key-file key"));
+        assert!(code(&output) == 0 && !text(&output.stderr).contains("write failed"), "{output:?}");
+    }
+}
