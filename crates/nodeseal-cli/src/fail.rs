@@ -52,6 +52,8 @@ pub(crate) enum Failure {
     },
     /// The files of an earlier release are not intact, with the step to take.
     NotUpgraded(Error, &'static str),
+    /// The directory is another program's, whose log has this name.
+    OtherProgram(PathBuf, String),
     /// `init` or `restore` did not finish in this directory.
     Unfinished(PathBuf, &'static str),
     /// Other commands held the store until the timeout.
@@ -115,6 +117,7 @@ impl Failure {
             Self::Io(..)
             | Self::NoSuchSecret(_)
             | Self::Refused(_)
+            | Self::OtherProgram(..)
             | Self::Unfinished(..)
             | Self::InUse { .. } => ExitCode::FAILURE,
         }
@@ -230,6 +233,12 @@ impl fmt::Display for Failure {
             Self::NotUpgraded(error, advice) => {
                 write!(f, "{}; nothing was upgraded: {advice}", cause(error))
             }
+            Self::OtherProgram(dir, name) => write!(
+                f,
+                "{} was not created by `init`, but by a program whose store is named {name:?}: use \
+                 that program's commands, or check --data-dir",
+                dir.display()
+            ),
             Self::Unfinished(dir, command) => {
                 write!(f, "{}: `{command}` did not finish: run it again", dir.display())
             }

@@ -19,7 +19,6 @@ use std::sync::{Mutex, PoisonError};
 
 use nodeseal::cluster::{Cluster, Replica};
 use nodeseal::secret::SecretBytes;
-use nodeseal::store::Change;
 use nodeseal::{Error, Store};
 
 pub use application::{Application, Reply};
@@ -49,11 +48,7 @@ pub fn restart_audit(
     audit: impl Into<PathBuf>,
     by: &str,
 ) -> Result<Option<PathBuf>, Error> {
-    let (replica, aside) = Replica::with_new_audit(store.keyring(), audit, by)?;
-    let mut change = Change::new();
-    replica.note_audit(store, change.urgent());
-    store.apply(change)?;
-    Ok(aside)
+    Replica::restart_audit_in(store, audit.into(), by)
 }
 
 /// The cluster's state, with what an engine asks of a state machine: the entry that was applied

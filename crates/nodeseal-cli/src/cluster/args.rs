@@ -186,13 +186,16 @@ pub(crate) struct Deliver {
 #[derive(Subcommand)]
 pub(crate) enum Audit {
     /// Checks that no line of the current or an earlier audit file was altered, added, moved, removed or truncated.
+    ///
+    /// --data-dir may also be the stopped node of a program that embeds nodeseal.
     Verify {
         #[command(flatten)]
         data: Data,
     },
     /// Moves a corrupted audit file aside and starts a new one. Also accepts a log that was rolled back.
     ///
-    /// The earlier history is given up for good, even if it is intact: `plan leak` assumes the worst for that time.
+    /// The earlier history is given up for good: `plan leak` assumes the worst for that time. So a file that verifies and fits
+    /// the log is refused. --data-dir may also be the stopped node of a program that embeds nodeseal.
     Restart {
         #[command(flatten)]
         data: Data,

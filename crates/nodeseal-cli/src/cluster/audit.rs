@@ -1,14 +1,27 @@
-//! The `audit` commands.
+//! The `audit` commands. They also take the stopped `NodeDir` of another program.
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
-use super::args::Data;
-use super::session::Session;
-use super::view::View;
-use crate::fail::Result;
+use nodeseal::cluster::Replica;
 
-pub(super) fn verify(view: &View) -> Result<ExitCode> {
-    let found = view.verify_audit()?;
+use super::args::Data;
+use super::files::Files;
+use super::session::{AUDIT_IS_INTACT, Session};
+use super::user::current_user;
+use super::view::View;
+use crate::fail::{Failure, Result};
+use crate::key::Key;
+use crate::keys::Access;
+
+pub(super) fn verify(data: &Data) -> Result<ExitCode> {
+    let (files, key) = (Files::of(&data.data_dir), data.unlock_key()?);
+    let found = match View::with_key(data, key.as_ref()).map(|(view, _)| view) {
+        Err(Failure::OtherProgram(_, name)) => {
+            files.verify_audit(&files.node_log(&name, key.as_ref(), Access::Read)?)?
+        }
+        view => view?.verify_audit()?,
+    };
     if found.deleted > 0 {
         tell!("audit.log.{} and all earlier files were deleted", found.deleted);
     }
@@ -19,7 +32,7 @@ pub(super) fn verify(view: &View) -> Result<ExitCode> {
             found.unfinished
         );
     }
-    match view.failed_unlocks()? {
+    match files.attempts().count()? {
         0 => {}
         n => tell!("{n} failed unlocks are not in the audit file yet: the next change adds them"),
     }
@@ -28,11 +41,33 @@ pub(super) fn verify(view: &View) -> Result<ExitCode> {
 }
 
 pub(super) fn restart(data: &Data) -> Result<ExitCode> {
-    let (session, aside) = Session::restart_audit(data)?;
-    session.close();
+    let key = data.unlock_key()?;
+    let aside = match Session::restart_audit(data, key.as_ref()) {
+        Err(Failure::OtherProgram(_, name)) => restart_node(data, &name, key.as_ref())?,
+        restarted => {
+            let (session, aside) = restarted?;
+            session.close();
+            aside
+        }
+    };
     tell!("started a new audit file: from now on, `plan leak` assumes the worst for earlier times");
     if let Some(aside) = aside {
         tell!("moved the previous audit file to {}", aside.display());
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the new path of the previous audit file, if there was one.
+fn restart_node(data: &Data, name: &str, key: Option<&Key>) -> Result<Option<PathBuf>> {
+    let files = Files::of(&data.data_dir);
+    let store = files.node_log(name, key, Access::Write)?;
+    let why = match files.verify_audit(&store) {
+        Ok(_) => AUDIT_IS_INTACT,
+        // The audit file is all that keeps this node from voting again.
+        Err(Failure::OlderLog { .. }) => {
+            "the log is older than the audit file, so this raft member has lost entries: replace the member"
+        }
+        Err(_) => return Ok(Replica::restart_audit_in(&store, files.audit, &current_user())?),
+    };
+    Err(Failure::Refused(why.to_owned()))
 }

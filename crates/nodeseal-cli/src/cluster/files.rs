@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
+use nodeseal::audit_file::{FileSink, Verified};
+use nodeseal::cluster::Replica;
 use nodeseal::store::Options;
 use nodeseal::{Error, ErrorCause, ErrorKind, ErrorLocation, Keyring, Store};
 
@@ -15,6 +17,8 @@ use crate::stdio;
 
 /// The store's name in the keyring.
 pub(super) const LOG: &str = "cluster";
+/// The name and the directory of a `NodeDir`'s log, by default.
+const NODE_LOG: &str = "raft";
 
 /// The marker of an unfinished `restore`. `init` refuses such a directory rather than create an empty store in it.
 pub(super) const RESTORE: &[u8] = b"restore";
@@ -122,18 +126,39 @@ impl Files {
 
     pub(super) fn store(&self, keyring: &Keyring, options: Options<'_>) -> Result<Store> {
         let keyspaces = keyring.status().keyspaces;
-        if let Some(other) = keyspaces.first()
-            && keyspaces.iter().all(|keyspace| keyspace.name != LOG)
+        if keyspaces.iter().all(|keyspace| keyspace.name != LOG)
+            && let Some(other) = keyspaces.into_iter().min_by_key(|it| it.name != NODE_LOG)
         {
-            return Err(Failure::Refused(format!(
-                "{} was not created by `init`, but by a program whose store is named {:?}: use \
-                 that program's commands, or check --data-dir",
-                self.dir.display(),
-                other.name
-            )));
+            return Err(Failure::OtherProgram(self.dir.clone(), other.name));
         }
         let store = Store::open(&self.log, keyring, options);
         store.map_err(|error| self.lost(error)).inspect(crate::healed::warn)
+    }
+
+    /// Opens the log `name` of another program's `NodeDir`.
+    pub(super) fn node_log(&self, name: &str, key: Option<&Key>, access: Access) -> Result<Store> {
+        let entries = fs::read_dir(&self.dir).map_err(Failure::io(&self.dir))?.flatten();
+        let mut logs = entries.map(|it| it.path()).filter(|it| it.join("store.lock").exists());
+        // A program may have chosen another directory.
+        let log = match (logs.next(), logs.next()) {
+            (Some(only), None) => only,
+            _ => self.dir.join(NODE_LOG),
+        };
+        let options = Options::new(name);
+        let options = if access == Access::Read { options.read_only() } else { options };
+        Ok(Store::open(log, &self.keyring(key, access)?, options)?)
+    }
+
+    /// Checks that all audit files verify, and that the log in `store` has the commands in them.
+    pub(super) fn verify_audit(&self, store: &Store) -> Result<Verified> {
+        let (key, anchor) = Replica::audit_key(store)?;
+        let recorded = FileSink::peek(&self.audit, &key, anchor.as_ref());
+        let log = store.state().last.index.max(store.snapshot_at().map_or(0, |at| at.index));
+        match recorded.map_err(|error| lost(error, Failure::Audit))? {
+            Some(audit) if audit > log => Err(Failure::OlderLog { log, audit }),
+            _ => FileSink::verify(&self.audit, &key, anchor.as_ref())
+                .map_err(|error| lost(error, Failure::EarlierAudit)),
+        }
     }
 
     /// Adds repair advice to an error if the log is corrupted or missing.

@@ -54,6 +54,9 @@ const REMOVES: &str = "an interrupted change removes this recovery key, and only
 pub(super) const UNFINISHED: &str = "the key change is in the log, but not finished: the next command \
      that changes the store finishes it";
 
+pub(super) const AUDIT_IS_INTACT: &str = "the audit file verifies and fits the log, so it was kept: to give its \
+     history up for good, move audit.log away first";
+
 pub(super) struct Session {
     /// The state after the last change.
     pub(super) cluster: Cluster,
@@ -125,11 +128,13 @@ impl Session {
     }
 
     /// Like [`Session::open`], but starts a new audit file. Returns the new path of the previous one, if any.
-    pub(super) fn restart_audit(data: &Data) -> Result<(Self, Option<PathBuf>)> {
-        let key = data.unlock_key()?;
+    pub(super) fn restart_audit(data: &Data, key: Option<&Key>) -> Result<(Self, Option<PathBuf>)> {
         let files = Files::of(&data.data_dir);
-        let (((replica, aside), keys), turn) = with_store(data, key.as_ref(), |store| {
-            is_confirmed(&files, &store, key.as_ref(), KeyChange::Waits)?;
+        let (((replica, aside), keys), turn) = with_store(data, key, |store| {
+            is_confirmed(&files, &store, key, KeyChange::Waits)?;
+            if files.verify_audit(&store).is_ok() {
+                return Err(Failure::Refused(AUDIT_IS_INTACT.to_owned()));
+            }
             // The new file will not know what the log has lost.
             match Replica::untrusted(&store, &files.audit) {
                 Ok(lost) if lost == Untrusted::default() => {}
@@ -140,7 +145,7 @@ impl Session {
             let restart = |store| Ok(Replica::restart_audit(store, &files.audit, &current_user())?);
             Ok((accept(data, store, restart)?, keys))
         })?;
-        Ok((Self::begin(&files, replica, &keys, key.as_ref(), turn), aside))
+        Ok((Self::begin(&files, replica, &keys, key, turn), aside))
     }
 
     /// `keys` is the status from before the replica was opened.

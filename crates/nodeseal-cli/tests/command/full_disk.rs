@@ -197,7 +197,8 @@ impl Made {
         };
         if what.starts_with("audit restart") && !output.status.success() {
             // The new key may be there before the new file.
-            self.ok(&copy, "audit restart", "");
+            self.with_key("audit restart", "key");
+            self.ok(&copy, "audit verify", "");
         }
         let opens = ["key", "new-key", "pending"].into_iter().any(with);
         let told = ["was applied", "check whether"];
@@ -223,6 +224,10 @@ impl Made {
             self.ok(&dir, "remove-lock", "");
         } else if line.starts_with("unlock-key rotate --to") {
             self.ok(&dir, "unlock-key withdraw", "");
+        } else if line == "audit restart" {
+            fs::remove_file(dir.join("data/audit.log.end")).unwrap();
+        } else if line == "recovery enroll @/new-card" {
+            self.ok(&dir, "recovery drop", "");
         } else if line == "recovery decline" {
             self.ok(&dir, "recovery drop --leaked", "");
         } else if line.starts_with("unlock-method") && !line.contains(" add ") {

@@ -7,6 +7,7 @@ mod causes;
 mod cost;
 mod diagnosis;
 mod duties;
+mod embedder;
 mod faults;
 mod interrupted;
 mod key_spare;

@@ -44,7 +44,11 @@ fn a_restart_is_recorded_and_loses_no_earlier_file() {
     data.ok_with(&["secret", "create", "db_password", "-"], PAYLOAD);
     let mut kept = Vec::new();
     for number in 1..=3 {
-        kept.push(fs::read(data.audit_file()).unwrap());
+        let intact = fs::read(data.audit_file()).unwrap();
+        assert_eq!(data.fails(&["audit", "restart"], "").0, 1);
+        assert_eq!(fs::read(data.audit_file()).unwrap(), intact);
+        kept.push([b"x", &intact[..]].concat());
+        write(&data.audit_file(), &kept[number - 1]);
         let output = data.run(&["audit", "restart"], "");
         let name = format!("audit.log.{number}");
         assert!(output.status.success() && err(&output).contains(&name), "{}", err(&output));

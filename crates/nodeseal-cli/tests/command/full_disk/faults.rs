@@ -62,7 +62,8 @@ impl Made {
         assert_ne!(output.status.code(), Some(101), "{what}");
         if line == "audit restart" && !output.status.success() {
             // The new key may be there before the new file.
-            assert!(self.with_key(line, "key").is_some(), "{what}: the next restart");
+            self.with_key(line, "key");
+            assert!(self.with_key("audit verify", "key").is_some(), "{what}: the next restart");
         }
         let ([before, after], found, done) = (allowed, self.secrets(), output.status.success());
         assert!(found == *after || !done && found == *before, "{what}: {found:?}");
