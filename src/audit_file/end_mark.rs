@@ -40,6 +40,11 @@ impl End {
         Ok(Self { file, path, key, second: false })
     }
 
+    #[cfg(feature = "cluster")]
+    pub(super) fn is_displaced(&self, fs: &dyn Fs) -> bool {
+        self.file.len().is_ok_and(|len| len == 0) || super::is_moved(fs, &*self.file, &self.path)
+    }
+
     /// Like [`End::create`], but rewrites the existing file if the disk is full, so that events can still be recorded.
     /// Rewriting does not make up for an earlier failed sync.
     pub(super) fn reopen(

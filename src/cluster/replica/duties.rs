@@ -17,7 +17,8 @@ use crate::store::{Change, Store};
 #[non_exhaustive]
 #[doc(alias = "pending action")]
 pub enum Duty {
-    /// The audit file lacks events. Reopen the replica, or [restart the file](Replica::restart_audit) if that fails.
+    /// The audit file lacks events, or was moved or emptied. Move it back or reopen the replica, or
+    /// [restart the file](Replica::restart_audit) if that fails.
     RepairAudit,
     /// Entries may have been lost. Repeat the revocations among them, then propose [`Cluster::next_incarnation`].
     BeginIncarnation,
@@ -61,7 +62,11 @@ pub enum Duty {
 impl fmt::Display for Duty {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (text, nodes): (_, &[NodeId]) = match self {
-            Self::RepairAudit => ("reopen the node, or start a new audit file if that fails", &[]),
+            Self::RepairAudit => (
+                "the audit file lacks events, or was moved or emptied: move it back or restart the node, and if that \
+                 fails, run `nodeseal audit restart` on its directory",
+                &[],
+            ),
             Self::BeginIncarnation => (
                 "entries may have been lost: repeat their revocations, then begin the next incarnation",
                 &[],
@@ -125,7 +130,8 @@ impl<L> Replica<L> {
     /// ```
     #[must_use]
     pub fn duties(&self, store: &Store) -> Vec<Duty> {
-        let repair = self.order().poisoned.then_some(Duty::RepairAudit);
+        let is_poisoned = self.order().poisoned;
+        let repair = (is_poisoned || self.audit.is_displaced()).then_some(Duty::RepairAudit);
         repair.into_iter().chain(self.view_with(store).duties(&self.keyring)).collect()
     }
 

@@ -112,3 +112,27 @@ fn behind_an_engine_the_key_file_follows_a_leak_that_could_not_be_applied() {
     assert!(matches!(self::keyring(&disk, &[key(1)]), Err(Error::WrongKey)));
     self::keyring(&disk, &[key(2)]).unwrap();
 }
+
+#[test]
+fn an_audit_file_that_is_rotated_under_a_replica_is_a_duty() {
+    for name in ["audit.log", "audit.log.end"] {
+        let dir = tempfile::tempdir().unwrap();
+        let [keys, log, audit, file, aside] =
+            ["keys", "log", "audit.log", name, "aside"].map(|it| dir.path().join(it));
+        let keyring = Keyring::create(keys, &me(), Protector::unlock_key(&key(1)), &[]).unwrap();
+        let replica =
+            Replica::open(Store::create(log, &keyring, options()).unwrap(), audit).unwrap();
+        let is_due = || replica.duties(replica.store()).contains(&Duty::RepairAudit);
+        add(&replica, "a").unwrap();
+        assert!(!is_due());
+        std::fs::rename(&file, &aside).unwrap();
+        assert!(is_due());
+        std::fs::File::create(&file).unwrap();
+        assert!(is_due());
+        std::fs::rename(&aside, &file).unwrap();
+        assert!(!is_due());
+        // As logrotate's `copytruncate` does.
+        std::fs::File::create(&file).unwrap();
+        assert!(is_due());
+    }
+}
