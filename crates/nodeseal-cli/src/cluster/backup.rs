@@ -8,7 +8,8 @@ use std::process::ExitCode;
 use nodeseal::cluster::{Backup, BackupInfo, Replica};
 use nodeseal::keyring::{KeyFileInspection, SlotInfo};
 use nodeseal::store::{Options, StoreBackup, StoreBackupInfo};
-use nodeseal::{Error, ErrorKind, Identity, Keyring, Protector, Store};
+use nodeseal::time::Time;
+use nodeseal::{Error, ErrorCause, ErrorKind, Identity, Keyring, Protector, Store};
 
 use super::args;
 use super::files::{Files, LOG};
@@ -103,28 +104,19 @@ pub(super) fn restore(command: &args::Restore) -> Result<ExitCode> {
     if command.info {
         return describe(&command.file);
     }
-    let backup = match Backup::open(&command.file) {
-        Err(_) if StoreBackup::open(&command.file).is_ok() => {
-            tell!(
+    let backup = match open(&command.file)? {
+        Opened::Cluster(backup) => backup,
+        Opened::Store(backup) if command.verify => return verify_store(command, backup),
+        Opened::Store(_) => {
+            return Err(Failure::Refused(format!(
                 "{} is the backup of another program's store: restore it with that program",
                 command.file.display()
-            );
-            return Ok(ExitCode::from(CORRUPTED));
+            )));
         }
-        opened => opened?,
     };
-    let (info, needs) = (backup.info().clone(), needs(backup.keys()));
-    let unopened = |error| match error {
-        Error::ExpectedLocked => Failure::Refused(NOT_LOCKED.to_owned()),
-        Error::WrongKey | Error::KeyRequired => {
-            let (cluster, time) = (info.identity.cluster(), info.time);
-            tell!("this backup of {cluster} was made at {time}, and needs {needs}");
-            error.into()
-        }
-        other => other.into(),
-    };
-    let typed = || (stdin().is_terminal() && backup.keys().is_locked()).then_some(Path::new("-"));
-    let (state, opens_with) = match command.unlock_key_file.as_deref().or_else(typed) {
+    let info = backup.info().clone();
+    let unopened = unopened(&info.identity, info.time, backup.keys());
+    let (state, opens_with) = match key_file(command, backup.keys()) {
         Some(file) => {
             let key = stdio::key(file)?;
             let state = backup.unlock(key.credential()?).map_err(unopened)?;
@@ -168,24 +160,73 @@ pub(super) fn restore(command: &args::Restore) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+enum Opened {
+    Cluster(Backup),
+    Store(StoreBackup),
+}
+
+fn open(file: &Path) -> Result<Opened> {
+    Ok(match Backup::open(file) {
+        Err(error) if error.exact_cause() == Some(ErrorCause::OtherFormat) => {
+            Opened::Store(StoreBackup::open(file)?)
+        }
+        opened => Opened::Cluster(opened?),
+    })
+}
+
+/// Returns the file with the backup's key, which is the terminal if none is named.
+fn key_file<'a>(command: &'a args::Restore, keys: &KeyFileInspection) -> Option<&'a Path> {
+    let typed = (stdin().is_terminal() && keys.is_locked()).then_some(Path::new("-"));
+    command.unlock_key_file.as_deref().or(typed)
+}
+
+/// Returns the function that explains why a backup does not open.
+fn unopened(
+    of: &Identity,
+    time: Time,
+    keys: &KeyFileInspection,
+) -> impl FnOnce(Error) -> Failure + use<> {
+    let (cluster, needs) = (of.cluster().to_owned(), needs(keys));
+    move |error| match error {
+        Error::ExpectedLocked => Failure::Refused(NOT_LOCKED.to_owned()),
+        Error::WrongKey | Error::KeyRequired => {
+            tell!("this backup of {cluster} was made at {time}, and needs {needs}");
+            error.into()
+        }
+        other => other.into(),
+    }
+}
+
+/// Authenticates all of a backup of another program's store.
+fn verify_store(command: &args::Restore, backup: StoreBackup) -> Result<ExitCode> {
+    let info = backup.info().clone();
+    let unopened = unopened(&info.identity, info.time, backup.keys());
+    match key_file(command, backup.keys()) {
+        Some(file) => backup.unlock(stdio::key(file)?.credential()?),
+        None => backup.read_unlocked(),
+    }
+    .map_err(unopened)?;
+    print_store(&info)
+}
+
 /// Prints what either kind of backup shows without a key.
 fn describe(file: &Path) -> Result<ExitCode> {
-    let needs = match Backup::open(file) {
-        Ok(backup) => print(backup.info()).map(|_| needs(backup.keys()))?,
-        Err(error) if error.kind() == ErrorKind::Corrupted => {
-            let backup = StoreBackup::open(file).map_err(|_| error)?;
-            let StoreBackupInfo { identity, name, store, index, time, .. } = backup.info();
-            let (cluster, node) = (identity.cluster(), identity.node());
-            let text = format!(
-                "cluster      {cluster}\nnode         {node}\nname         {name}\nindex        {index}\n\
-                 time         {time}\nstore        {store}\n"
-            );
-            stdio::write_out(text.as_bytes())?;
-            needs(backup.keys())
-        }
-        Err(error) => return Err(error.into()),
+    let needs = match open(file)? {
+        Opened::Cluster(backup) => print(backup.info()).map(|_| needs(backup.keys()))?,
+        Opened::Store(backup) => print_store(backup.info()).map(|_| needs(backup.keys()))?,
     };
     stdio::write_out(format!("needs        {needs}\n").as_bytes())?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn print_store(info: &StoreBackupInfo) -> Result<ExitCode> {
+    let StoreBackupInfo { identity, name, store, index, time, .. } = info;
+    let (cluster, node) = (identity.cluster(), identity.node());
+    let text = format!(
+        "cluster      {cluster}\nnode         {node}\nname         {name}\nindex        {index}\n\
+         time         {time}\nstore        {store}\n"
+    );
+    stdio::write_out(text.as_bytes())?;
     Ok(ExitCode::SUCCESS)
 }
 

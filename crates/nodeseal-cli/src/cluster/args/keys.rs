@@ -96,7 +96,7 @@ pub(crate) struct Restore {
     /// The file that holds the unlock key from the time of the backup, or the recovery key; `-` for standard input.
     #[arg(long, value_name = "FILE|-", env = "NODESEAL_UNLOCK_KEY_FILE", hide_env_values = true)]
     pub(crate) unlock_key_file: Option<PathBuf>,
-    /// Checks and describes the whole backup without restoring it.
+    /// Checks and describes the whole backup without restoring it, also one of another program's store.
     #[arg(long, conflicts_with = "data_dir")]
     pub(crate) verify: bool,
     /// Shows when the backup was made and which key it needs. It takes no key, and checks nothing.

@@ -45,7 +45,7 @@ fn a_backup_of_another_programs_store_is_not_to_be_repaired() {
     store.backup(place.path("theirs")).unwrap();
     place.ok("backup good");
     place.shell("sed 's/^index /undex /' good >broken");
-    let line = "restore @ --verify";
+    let line = "restore @ --data-dir new";
     assert_ne!(place.refusal(line, "theirs"), place.refusal(line, "broken"));
 }
 

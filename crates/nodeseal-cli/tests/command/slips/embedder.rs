@@ -63,3 +63,16 @@ fn a_member_with_an_older_log_gets_no_new_audit_file() {
     let code = |it| place.code(&format!("audit {it} --data-dir older {KEY}"));
     assert_eq!(["restart", "verify"].map(code), [1, 4]);
 }
+
+#[test]
+fn the_backup_of_a_store_is_verified_whole() {
+    let (place, _dir) = node("raft", "raft");
+    let verify = |key: &str| place.code(&format!("restore backup --verify {key}"));
+    place.write("other", UnlockKey::generate().unwrap().to_text().as_bytes());
+    assert_eq!([KEY, "", "--unlock-key-file other"].map(verify), [0, 3, 3]);
+    assert_eq!(place.code(&format!("restore backup --data-dir new {KEY}")), 1);
+    let mut bytes = place.read("backup");
+    *bytes.last_mut().unwrap() ^= 1;
+    place.write("backup", &bytes);
+    assert_eq!(verify(KEY), 4);
+}
