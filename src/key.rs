@@ -67,11 +67,12 @@ pub(crate) use lock::{Holder, LockSetting, MAX_VERSION};
 pub use passphrase::Passphrase;
 pub use recovery::{RecoveryCard, RecoveryKey, RecoveryShare};
 pub use saved::MAX_SAVED;
+#[doc(hidden)]
+pub use saved::SavedKey;
+pub use saved::decode_saved;
 #[cfg(feature = "swarm")]
 pub(crate) use saved::plain;
 pub(crate) use saved::read_all;
-#[doc(hidden)]
-pub use saved::{SavedKey, decode_saved};
 pub use unlock::UnlockKey;
 
 pub use crate::crypto::argon2id::Costs;

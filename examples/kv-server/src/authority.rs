@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use nodeseal::secret::SecretBytes;
+use pem::{EncodeConfig, LineEnding, Pem, encode_config};
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, PublicKeyData};
 use rustls::pki_types::pem::PemObject;
@@ -74,7 +75,7 @@ pub(crate) fn create(path: &Path) -> Result {
 
 /// Returns a new *identity* as PEM: a key, its certificate, and the CA's certificate.
 pub(crate) fn issue(ca: &Path, name: &str) -> Result<SecretBytes> {
-    let (issuer, root) = load(files::read(ca)?.expose()).map_err(|it| files::at(ca, it))?;
+    let (issuer, root) = load(files::read_text(ca)?.expose()).map_err(|it| files::at(ca, it))?;
     let (key, mut params) = (KeyPair::generate()?, CertificateParams::new([name.to_owned()])?);
     params.distinguished_name.push(DnType::CommonName, name);
     params.serial_number = Some(now()?.into());
@@ -90,15 +91,16 @@ fn load(file: &[u8]) -> Result<(Issuer<'static, KeyPair>, String)> {
     const NO_CA: &str = "this is no file from `kv-server new-ca`";
     // The parser's errors may quote the file.
     let key = KeyPair::try_from(&PrivateKeyDer::from_pem_slice(file).or(Err(NO_CA))?)?;
-    let text = str::from_utf8(file)?;
-    let root = &text[text.rfind("-----BEGIN CERTIFICATE-----").ok_or(NO_CA)?..];
-    let der = CertificateDer::from_pem_slice(root.as_bytes()).or(Err(NO_CA))?;
+    let der = CertificateDer::pem_slice_iter(file).last().and_then(Result::ok).ok_or(NO_CA)?;
     if *webpki::EndEntityCert::try_from(&der)?.subject_public_key_info()
         != key.subject_public_key_info()
     {
         return Err(NO_CA.into());
     }
-    Ok((Issuer::from_ca_cert_der(&der, key)?, root.to_owned()))
+    // No text of the file goes into an identity, because it has the CA's key.
+    let config = EncodeConfig::new().set_line_ending(LineEnding::LF);
+    let root = encode_config(&Pem::new("CERTIFICATE", &*der), config);
+    Ok((Issuer::from_ca_cert_der(&der, key)?, root))
 }
 
 fn pem(key: &KeyPair, certificates: &str) -> SecretBytes {

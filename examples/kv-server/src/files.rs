@@ -39,6 +39,11 @@ pub(crate) fn read(path: &Path) -> Result<SecretBytes> {
     Ok(File::open(path).and_then(read_all).map_err(|it| at(path, it))?)
 }
 
+/// Reads a file that an editor may have saved with a byte order mark.
+pub(crate) fn read_text(path: &Path) -> Result<SecretBytes> {
+    Ok(nodeseal::key::decode_saved(read(path)?.expose()).0)
+}
+
 /// `io::stdin` would keep what it has read.
 pub(crate) fn read_stdin() -> Result<SecretBytes> {
     Ok(read_all(io::stdin().as_fd().try_clone_to_owned()?.into())?)

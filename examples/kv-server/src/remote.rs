@@ -49,7 +49,7 @@ impl Remote {
     pub(crate) fn new(identity: Option<&Path>, role: Role, nodes: &[Member]) -> Result<Self> {
         let path = identity.filter(|_| !nodes.is_empty()).ok_or("pass --identity and --nodes")?;
         let own =
-            Credentials::new(files::read(path)?.expose()).map_err(|it| files::at(path, it))?;
+            Credentials::new(files::read_text(path)?.expose()).map_err(|it| files::at(path, it))?;
         if own.holder.role != role {
             return Err(
                 "`put` and `get` need a client's --identity, and the others an operator's".into()

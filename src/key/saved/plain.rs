@@ -11,6 +11,13 @@ pub(super) const MALFORMED: u8 = b'\t';
 /// its byte order mark says so, and otherwise in UTF-8.
 ///
 /// The caller limits `bytes`, because the buffer is three times as long.
+///
+/// # Examples
+///
+/// ```
+/// let (text, is_malformed) = nodeseal::key::decode_saved(b"\xff\xfeo\0k\0");
+/// assert_eq!((text.expose(), is_malformed), (&b"ok"[..], false));
+/// ```
 #[must_use]
 pub fn decode_saved(bytes: &[u8]) -> (SecretBytes, bool) {
     wiped::<SHALLOW, _>(|| {

@@ -148,6 +148,11 @@ impl Cluster {
         fs::read(self.path(name)).unwrap()
     }
 
+    #[expect(clippy::disallowed_methods, reason = "a test's own files")]
+    pub(crate) fn write(&self, name: &str, bytes: &[u8]) {
+        fs::write(self.path(name), bytes).unwrap();
+    }
+
     pub(crate) fn address(&self, id: u64) -> String {
         format!("{}:{}", self.host, 7000 + id)
     }

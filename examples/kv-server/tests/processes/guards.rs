@@ -37,6 +37,23 @@ fn a_caller_without_a_certificate_of_the_ca_is_refused() {
 }
 
 #[test]
+fn an_identity_has_nothing_else_of_the_cas_file_however_that_was_saved() {
+    let cluster = Cluster::of(1);
+    let ca = String::from_utf8(cluster.read("ca")).unwrap();
+    let (key, certificate) = ca.split_at(ca.find("-----BEGIN CERT").unwrap());
+    let saved = format!("\u{feff}{certificate}a note\n{key}").replace('\n', "\r\n");
+    let wide = Vec::from_iter(saved.encode_utf16().flat_map(u16::to_le_bytes));
+    for (n, file) in [saved.as_bytes(), &wide].into_iter().enumerate() {
+        cluster.write("saved", file);
+        cluster.run(&format!("issue operator-bob bob{n} --ca saved")).unwrap();
+        let issued = String::from_utf8(cluster.read(&format!("bob{n}"))).unwrap();
+        assert!(issued.ends_with(certificate) && issued.matches("BEGIN").count() == 3);
+        cluster.write("bob", format!("\u{feff}{issued}").as_bytes());
+        cluster.run("status --identity bob").unwrap();
+    }
+}
+
+#[test]
 fn a_thiefs_recovery_key_goes_with_the_leak() {
     let mut cluster = Cluster::of(1);
     let key = UnlockKey::from_saved(&cluster.read("key.0")).unwrap();
