@@ -16,6 +16,7 @@ mod rows;
 mod server;
 mod tls;
 
+use std::cell::LazyCell;
 use std::io::{Write, stdout};
 use std::process::ExitCode;
 
@@ -47,9 +48,16 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
     let ca = || ca.as_deref().ok_or("pass --ca");
     let issue = |name: &str| authority::issue(ca()?, name);
     // For each client and operator, the cutoff that would revoke all its certificates.
-    let issued = || Revoked::beside(ca()?, ".issued");
-    let remote = |role| Remote::new(identity.as_deref(), role, &nodes);
-    let order = async |order| remote(Role::Operator)?.any::<Answer>(&order).await;
+    let issued = || Revoked::open([revoked::beside(ca()?, ".issued")]);
+    let role = if matches!(command, Command::Put { .. } | Command::Get { .. }) {
+        Role::Client
+    } else {
+        Role::Operator
+    };
+    // Only once, because the identity may come from a pipe.
+    let remote = LazyCell::new(|| Remote::new(identity.as_deref(), role, &nodes));
+    let remote = || remote.as_ref().map_err(ToString::to_string);
+    let order = async |order| remote()?.any::<Answer>(&order).await;
     let invite = |id, identity, origin| {
         let invitation = Invitation { id, identity: Secret(identity), origin };
         files::write_stdout(&postcard::to_io(&invitation, SecretBytes::new())?)
@@ -74,9 +82,7 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
         }
         Command::Invite { id } => {
             let identity = issue(&node_name(id))?;
-            if Credentials::new(identity.expose())?.ca
-                != remote(Role::Operator)?.tls.credentials().ca
-            {
+            if Credentials::new(identity.expose())?.ca != remote()?.tls.credentials().ca {
                 return Err("--ca is not the CA of your --identity".into());
             }
             let Answer::Invited { lock_record, cutoffs } = order(Order::Invite(id)).await? else {
@@ -100,10 +106,10 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
             };
             order(Order::Forget(id)).await.map_err(again)?;
             // Or a list of nodes that still has it would get it the next unlock key.
-            remote(Role::Operator)?.tls.revoked.add(&[(node_name(id), u64::MAX)].into())
+            remote()?.tls.revoked.add(&[(node_name(id), u64::MAX)].into())
         }
-        Command::Status => ask_all(&remote(Role::Operator)?, &Order::Status).await,
-        Command::Duties => ask_all(&remote(Role::Operator)?, &Order::Duties).await,
+        Command::Status => ask_all(remote()?, &Order::Status).await,
+        Command::Duties => ask_all(remote()?, &Order::Duties).await,
         Command::Rotate { new_key_file: it } => {
             order(Order::Rotate(Secret::unlock_key(&it)?)).await.map(drop)
         }
@@ -117,16 +123,16 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
             order(Order::DropRecovery(Secret::unlock_key(&it)?)).await.map(drop)
         }
         Command::Renew { id } => {
-            let remote = remote(Role::Operator)?;
+            let remote = remote()?;
             let node = nodes.iter().find(|it| it.id == id).ok_or("--nodes lacks this id")?;
             remote.one(node, &Order::Renew(Secret(issue(&node_name(id))?))).await?;
-            confirm_revocation(&remote).await
+            confirm_revocation(remote).await
         }
         Command::Revoke { name } => {
             let why = "`issue` has not given out this name; for a node, use `renew` or `remove`";
             let last = *issued()?.cutoffs().get(&name).ok_or(why)?;
             order(Order::Revoke(name, last.max(authority::now()?))).await?;
-            confirm_revocation(&remote(Role::Operator)?).await
+            confirm_revocation(remote()?).await
         }
         Command::Backup { path } => match order(Order::Backup(path)).await? {
             Answer::Text(text) => Ok(writeln!(stdout(), "{text}")?),
@@ -135,11 +141,11 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
         Command::Put { name } => {
             let value = String::from_utf8(files::read_stdin()?.expose().to_vec());
             let put = Request::Put(name, value.or(Err("the value is not UTF-8 text"))?);
-            remote(Role::Client)?.any::<Option<String>>(&put).await.map(drop)
+            remote()?.any::<Option<String>>(&put).await.map(drop)
         }
         Command::Get { name, stale } => {
             let get = if stale { Request::Peek(name) } else { Request::Get(name) };
-            let value: Option<String> = remote(Role::Client)?.any(&get).await?;
+            let value: Option<String> = remote()?.any(&get).await?;
             Ok(write!(stdout(), "{}", value.ok_or("nothing is stored under this name")?)?)
         }
     }

@@ -27,7 +27,7 @@ pub(crate) fn describe(path: &Path, id: u64) -> Result<NodeDir> {
 }
 
 pub(crate) fn revoked(path: &Path) -> Result<Revoked> {
-    Revoked::open(path.join("revoked"))
+    Revoked::open([path.join("revoked")])
 }
 
 pub(crate) async fn in_time<T>(call: impl Future<Output = T>) -> Result<T> {

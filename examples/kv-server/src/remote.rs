@@ -56,8 +56,8 @@ impl Remote {
             );
         }
         // The caller too must refuse a node's old certificate, or its thief could be sent the next unlock key.
-
-        Ok(Self { tls: Tls::new(own, Revoked::beside(path, ".revoked")?), nodes: nodes.to_vec() })
+        let revoked = Revoked::of_caller(path, role, &own.ca)?;
+        Ok(Self { tls: Tls::new(own, revoked), nodes: nodes.to_vec() })
     }
 
     async fn connect(&self, node: &Member) -> Result<Connection> {

@@ -4,10 +4,12 @@
 //! and a replacement that was interrupted can be repeated.
 
 use std::collections::BTreeMap;
+use std::env;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use nodeseal::hazmat::sha256;
 use tokio::sync::watch;
 
 use crate::authority::{Holder, Role};
@@ -22,28 +24,36 @@ pub(crate) const ALL_NODES: &str = "node";
 /// The cutoffs are in the raft log, and also in a file: right after a start, the state may lack the latest entries.
 #[derive(Clone)]
 pub(crate) struct Revoked {
-    path: Arc<Mutex<PathBuf>>,
+    /// The files that keep them. One that can be written is enough.
+    paths: Arc<Mutex<Vec<PathBuf>>>,
+    /// Without such a file, they are kept in memory.
+    may_forget: bool,
     cutoffs: watch::Sender<Cutoffs>,
 }
 
 impl Revoked {
-    pub(crate) fn open(path: PathBuf) -> Result<Self> {
-        let mut cutoffs = Cutoffs::new();
-        if path.try_exists()? {
-            let text = String::from_utf8_lossy(files::read(&path)?.expose()).into_owned();
-            let mut words = text.split_whitespace();
-            while let Some(name) = words.next() {
-                let at = words.next().and_then(|at| at.parse().ok());
-                let why = || files::at(&path, "a line is not a name and a time");
-                cutoffs.insert(name.to_owned(), at.ok_or_else(why)?);
-            }
+    pub(crate) fn open(paths: impl IntoIterator<Item = PathBuf>) -> Result<Self> {
+        let (paths, mut cutoffs) = (Vec::from_iter(paths), Cutoffs::new());
+        for path in &paths {
+            merge(&mut cutoffs, &read(path)?);
         }
-        Ok(Self { path: Arc::new(Mutex::new(path)), cutoffs: watch::Sender::new(cutoffs) })
+        Ok(Self {
+            paths: Arc::new(Mutex::new(paths)),
+            may_forget: false,
+            cutoffs: watch::Sender::new(cutoffs),
+        })
     }
 
-    /// Opens the file that has the name of `path`, with `suffix` at its end.
-    pub(crate) fn beside(path: &Path, suffix: &str) -> Result<Self> {
-        Self::open([path.as_os_str(), suffix.as_ref()].join(OsStr::new("")).into())
+    /// Opens the list of an operator or a client. Its `identity` may be a pipe or in a read-only directory, so the user's home
+    /// directory has a copy.
+    pub(crate) fn of_caller(identity: &Path, role: Role, ca: &[u8]) -> Result<Self> {
+        let ca = String::from_iter(sha256(ca)[..8].iter().map(|byte| format!("{byte:02x}")));
+        let home = env::home_dir()
+            .filter(|it| it.read_dir().is_ok())
+            .map(|it| it.join(format!(".kv-server-{ca}.revoked")));
+        let own = identity.is_file().then(|| beside(identity, ".revoked"));
+        // A client sends no unlock key, and one that forgets is like a new one.
+        Ok(Self { may_forget: role == Role::Client, ..Self::open(own.into_iter().chain(home))? })
     }
 
     pub(crate) fn cutoffs(&self) -> Cutoffs {
@@ -52,11 +62,17 @@ impl Revoked {
 
     /// Adds cutoffs, and returns once they are durable. It blocks.
     pub(crate) fn add(&self, more: &Cutoffs) -> Result {
-        let path = self.path.lock().unwrap_or_else(PoisonError::into_inner);
+        let paths = self.paths.lock().unwrap_or_else(PoisonError::into_inner);
         let mut all = self.cutoffs();
         if merge(&mut all, more) {
-            let lines = all.iter().map(|(name, at)| format!("{name} {at}\n"));
-            files::replace(&path, String::from_iter(lines).as_bytes())?;
+            let text = String::from_iter(all.iter().map(|(name, at)| format!("{name} {at}\n")));
+            let saved =
+                paths.iter().map(|path| files::replace(path, text.as_bytes())).reduce(Result::or);
+            if !self.may_forget {
+                saved.ok_or(
+                    "set HOME to a writable directory, for the list of revoked certificates",
+                )??;
+            }
             self.cutoffs.send_replace(all);
         }
         Ok(())
@@ -82,6 +98,25 @@ impl Revoked {
         let mut changes = self.cutoffs.subscribe();
         drop(changes.wait_for(|all| holders.iter().any(|it| refuses(all, it))).await);
     }
+}
+
+/// Returns `path` with `suffix` at its end.
+pub(crate) fn beside(path: &Path, suffix: &str) -> PathBuf {
+    [path.as_os_str(), suffix.as_ref()].join(OsStr::new("")).into()
+}
+
+fn read(path: &Path) -> Result<Cutoffs> {
+    let mut cutoffs = Cutoffs::new();
+    if path.try_exists().map_err(|it| files::at(path, it))? {
+        let text = String::from_utf8_lossy(files::read(path)?.expose()).into_owned();
+        let mut words = text.split_whitespace();
+        while let Some(name) = words.next() {
+            let at = words.next().and_then(|at| at.parse().ok());
+            let why = || files::at(path, "a line is not a name and a time");
+            cutoffs.insert(name.to_owned(), at.ok_or_else(why)?);
+        }
+    }
+    Ok(cutoffs)
 }
 
 fn refuses(cutoffs: &Cutoffs, holder: &Holder) -> bool {

@@ -183,6 +183,7 @@ impl Cluster {
         command.envs([
             ("KV_CA", "ca"),
             ("KV_IDENTITY", "alice"),
+            ("HOME", "."),
             ("KV_NODES", &Vec::from_iter(nodes).join(",")),
         ]);
         let piped = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());

@@ -54,6 +54,28 @@ fn an_identity_has_nothing_else_of_the_cas_file_however_that_was_saved() {
 }
 
 #[test]
+fn an_identity_from_a_pipe_works_and_remembers_what_is_revoked() {
+    let cluster = Cluster::of(1);
+    let piped = |line: &str| {
+        cluster
+            .run_with(&format!("{line} --identity /dev/stdin"), &cluster.read("alice"))
+            .status
+            .success()
+    };
+    // Each of these calls the leader more than once, or uses the identity before that.
+    assert!(["invite 2", "remove 2", "revoke client-web"].map(piped) == [true; 3]);
+    let lists = std::fs::read_dir(cluster.path("."))
+        .unwrap()
+        .map(|it| it.unwrap().file_name().into_string().unwrap());
+    let list = Vec::from_iter(lists.filter(|name| name.starts_with(".kv-server-")));
+    assert!(
+        String::from_utf8(cluster.read(&list[0]))
+            .unwrap()
+            .contains(&format!("node-2 {}", u64::MAX))
+    );
+}
+
+#[test]
 fn a_thiefs_recovery_key_goes_with_the_leak() {
     let mut cluster = Cluster::of(1);
     let key = UnlockKey::from_saved(&cluster.read("key.0")).unwrap();
