@@ -6,6 +6,7 @@ mod clients;
 mod connection;
 mod create;
 mod files;
+mod log;
 mod members;
 mod node;
 mod orders;
@@ -39,9 +40,9 @@ type Result<T = (), E = Error> = std::result::Result<T, E>;
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let Err(error) = run(Args::parse()).await else { return ExitCode::SUCCESS };
-    eprintln!("error: {error}");
-    ExitCode::FAILURE
+    let result = run(Args::parse()).await.map_err(|error| log::line(format!("error: {error}")));
+    log::flush();
+    result.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
 async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
@@ -163,7 +164,7 @@ async fn ask_all(remote: &Remote, order: &Order) -> Result {
                 text.lines().try_for_each(|it| writeln!(stdout(), "node {}: {it}", node.id))?
             }
             Err(error) => {
-                eprintln!("{error}");
+                log::line(error);
                 silent += 1;
             }
         }

@@ -14,7 +14,7 @@ use crate::peers::{Manager, Network};
 use crate::revoked::{ALL_NODES, Revoked, merge};
 use crate::rows::{Command, Rows};
 use crate::tls::{Credentials, Tls};
-use crate::{Result, files};
+use crate::{Result, files, log};
 
 /// One attachment holds the TLS key and its certificate, so that no crash can separate them.
 pub(crate) const ATTACHMENT: &str = "tls";
@@ -23,7 +23,7 @@ const DEADLINE: Duration = Duration::from_secs(10);
 
 pub(crate) fn describe(path: &Path, id: u64) -> Result<NodeDir> {
     let me = Identity::new("kv", &node_name(id))?;
-    Ok(NodeDir::new(path, me, |alert| eprintln!("alert: {alert}")))
+    Ok(NodeDir::new(path, me, |alert| log::line(format!("alert: {alert}"))))
 }
 
 pub(crate) fn revoked(path: &Path) -> Result<Revoked> {

@@ -14,19 +14,19 @@ use tokio::time::{sleep, timeout};
 
 use crate::authority::Role;
 use crate::node::{self, Node};
-use crate::{Result, clients, files, orders, peers, tls};
+use crate::{Result, clients, files, log, orders, peers, tls};
 
 pub(crate) async fn run(path: &Path, id: u64, listen: SocketAddr, http: SocketAddr) -> Result {
     let dir = node::describe(path, id)?;
     // First, so that a node which is locked or starting answers too.
     let probed = dir.clone();
     tokio::spawn(accept(bind(http).await?, move |tcp| probe(probed.clone(), tcp)));
-    eprintln!("node {id} waits for the unlock key on its standard input");
+    log::line(format!("node {id} waits for the unlock key on its standard input"));
     let key = Way::read_saved(block_in_place(files::read_stdin)?.expose())?;
     let node = Node::start(path, id, dir, key).await?;
     let mut terminate = signal(SignalKind::terminate())?;
     let (listener, served) = (bind(listen).await?, node.clone());
-    eprintln!("node {id} listens on {listen}");
+    log::line(format!("node {id} listens on {listen}"));
     tokio::select! {
         () = accept(listener, move |tcp| serve(served.clone(), tcp)) => {}
         () = node.keep_sharing_revocations() => {}
@@ -53,7 +53,7 @@ where
         let served = serve(tcp);
         tokio::spawn(async move {
             if let Some(error) = served.await.err().filter(|it| !tls::is_routine(it)) {
-                eprintln!("closed a connection from {from}: {error}");
+                log::line(format!("closed a connection from {from}: {error}"));
             }
         });
     }

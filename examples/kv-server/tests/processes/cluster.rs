@@ -247,6 +247,10 @@ impl Cluster {
     }
 
     pub(crate) fn spawn(&mut self, id: u64, key: impl Into<Stdio>) {
+        self.spawn_with(id, key, self.log(&id.to_string()));
+    }
+
+    pub(crate) fn spawn_with(&mut self, id: u64, key: impl Into<Stdio>, errors: impl Into<Stdio>) {
         let mut command = Command::new(PROGRAM);
         command.args([
             "run",
@@ -255,7 +259,7 @@ impl Cluster {
             &self.address(id),
             &self.probes(id),
         ]);
-        let [out, errors] = [(); 2].map(|()| self.log(&id.to_string()));
+        let out = self.log(&id.to_string());
         let child = command.current_dir(&self.dir).stdin(key).stdout(out).stderr(errors).spawn();
         self.running.insert(id, child.unwrap());
     }

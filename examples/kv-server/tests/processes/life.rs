@@ -218,3 +218,23 @@ fn commands_pass_over_a_node_that_is_cut_off_from_the_others() {
     assert_eq!(cluster.do_duties(|_, _| ()), ["confirm FILE"]);
     cluster.verify();
 }
+
+#[test]
+fn a_node_runs_with_a_closed_or_a_full_standard_error() {
+    use std::io::Write;
+    use std::os::fd::OwnedFd;
+
+    let mut cluster = Cluster::of(1);
+    let (_reader, mut full) = std::os::unix::net::UnixStream::pair().unwrap();
+    full.set_nonblocking(true).unwrap();
+    while full.write(&[0; 64]).is_ok() {}
+    full.set_nonblocking(false).unwrap();
+    let closed = std::io::pipe().unwrap().1;
+    for errors in [OwnedFd::from(full), closed.into()] {
+        cluster.kill(1);
+        cluster.spawn_with(1, std::fs::File::open(cluster.path("key.0")).unwrap(), errors);
+        cluster.repeat("status");
+        cluster.await_writes();
+    }
+    cluster.verify();
+}
