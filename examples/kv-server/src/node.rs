@@ -77,6 +77,18 @@ impl Node {
         }
     }
 
+    /// Ends the pending action that follows `nodeseal audit restart`. It concerns workers, and this program has none.
+    pub(crate) async fn keep_incarnation(&self) {
+        loop {
+            if self.manager.view().needs_next_incarnation()
+                && let Ok(request) = self.manager.view().next_incarnation()
+            {
+                let _ = self.manager.propose(&node_name(self.id), request).await;
+            }
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
+
     /// Replicates the revocations that only this node knows, whenever it leads. The leader meets each new certificate, so
     /// the old one is revoked even if the operator's command was interrupted.
     pub(crate) async fn keep_sharing_revocations(&self) {

@@ -30,6 +30,7 @@ pub(crate) async fn run(path: &Path, id: u64, listen: SocketAddr, http: SocketAd
     tokio::select! {
         () = accept(listener, move |tcp| serve(served.clone(), tcp)) => {}
         () = node.keep_sharing_revocations() => {}
+        () = node.keep_incarnation() => {}
         _ = terminate.recv() => {}
     }
     Ok(node.manager.stop().await?)

@@ -238,3 +238,24 @@ fn a_node_runs_with_a_closed_or_a_full_standard_error() {
     }
     cluster.verify();
 }
+
+#[test]
+fn a_rotated_audit_file_is_reported_and_its_restart_leaves_nothing_pending() {
+    use nodeseal::{Identity, Keyring, Store, UnlockKey, store::Options};
+
+    let mut cluster = Cluster::of(1);
+    cluster.do_duties(|_, _| ());
+    let dir = cluster.path("machines/1");
+    std::fs::rename(dir.join("audit.log"), cluster.path("rotated")).unwrap();
+    until(|| cluster.repeat("status").contains("action_pending"));
+    cluster.kill(1);
+    let me: Identity = Keyring::inspect(dir.join("keys")).unwrap().identity;
+    let key = UnlockKey::from_saved(&cluster.read("key.0")).unwrap();
+    let keyring = Keyring::unlock(dir.join("keys"), &me, &key).unwrap();
+    let store = Store::open(dir.join("raft"), &keyring, Options::new("raft")).unwrap();
+    nodeseal_openraft10::restart_audit(&store, dir.join("audit.log"), "alice").unwrap();
+    drop((store, keyring));
+    cluster.start(1);
+    assert!(cluster.do_duties(|_, _| ()).is_empty());
+    cluster.verify();
+}
