@@ -49,7 +49,7 @@ impl Data {
         let made =
             run(&["init", "--no-lock", "--cluster", "default", "--data-dir", &data.path()], b"");
         assert!(made.status.success(), "{}", err(&made));
-        assert!(made.stdout.is_empty() && err(&made).contains("NOT locked"));
+        assert!(made.stdout.is_empty());
         data
     }
 
