@@ -231,8 +231,8 @@ fn rm_continues_after_an_error_and_refuses_what_is_in_use() {
     let (_, said) = data.fails(&["secret", "rm", "b"], "");
     assert!(said.contains("web (previous specification)"), "{said}");
     // Nor by an update that has no effect.
-    let output = data.run(&["service", "update", "web", "--secret-rm", "typo"], "");
-    assert!(output.status.success() && err(&output).contains("has no secret typo"));
+    let output = data.run(&["service", "update", "web", "--secret-rm", "b"], "");
+    assert!(output.status.success() && err(&output).contains("has no secret b"));
     data.ok(&["service", "update", "web", "--rollback"]);
     assert!(data.ok(&["service", "inspect", "web"]).contains("\"b\""));
     assert_eq!(data.ok(&["service", "rm", "web"]), "web");
@@ -275,7 +275,7 @@ fn references_are_read_as_docker_reads_them() {
         "--secret-add",
         "source=new,target=old",
     ]);
-    data.ok(&["service", "update", "web", "--secret-rm", "never-there"]);
+    data.ok(&["service", "update", "web", "--secret-rm", "old"]);
     let (_, said) =
         data.fails(&["service", "update", "web", "--secret-add", "source=new,target=old"], "");
     assert!(said.contains("same target"), "{said}");
@@ -333,7 +333,7 @@ fn selectors_keep_a_secret_from_services_and_nodes_without_their_labels() {
     assert_eq!(last(), "release");
     assert_eq!(data.ok(&["secret", "update", "card_key", "--any-node"]), "card_key");
     assert_eq!(last(), "assign");
-    data.ok(&["secret", "update", "card_key", "--service-selector", "team=ads"]);
+    data.ok(&["secret", "update", "card_key", "--any-service", "--service-selector", "team=ads"]);
     assert_eq!(last(), "release");
     refused(&["service", "update", "web", "--label-add", "a=b"], "service web");
     data.ok(&["service", "update", "web", "--label-add", "team=ads"]);

@@ -68,6 +68,8 @@ fn shares_of_a_recovery_key_open_a_store_whose_unlock_key_is_lost() {
     assert_eq!(data.fails(&["secret", "ls"], "").0, 3, "the lost key opens nothing any more");
     data.key = Some(fs::read_to_string(&new).unwrap());
     data.ok(&["recovery", "drop"]);
+    // The first drop follows a leak, so a new key is due. The second declines it.
+    data.ok(&["recovery", "drop"]);
     assert_eq!(data.fails(&["recovery", "drop"], "").0, 1);
     data.key = Some(original);
     assert_eq!(data.fails(&["secret", "ls"], "").0, 3);

@@ -105,7 +105,7 @@ fn versions_are_listed_rolled_back_and_pruned() {
     assert!(lines[1].ends_with("aa (1 running), bb (1 running)"), "{listed}");
     assert!(lines[3].ends_with("   cc") && lines[5].contains("yes"), "{listed}");
 
-    assert_eq!(data.ok(&["secret", "rollback", "shared", "--refresh"]), "4");
+    assert_eq!(data.ok(&["secret", "rollback", "shared", "--to", "4", "--refresh"]), "4");
     assert_eq!(granted(&data), "aa aa:1,shared:4 false\nbb bb:1,shared:4 false");
     assert_eq!(data.ok(&["secret", "rollback", "shared", "--to", "5", "--refresh"]), "5");
     assert!(data.fails(&["secret", "rollback", "shared", "--to", "9"], "").1.contains("not found"));

@@ -275,7 +275,8 @@ fn a_policy_is_not_widened_silently() {
     let update = |selector| data.run(&["secret", "update", "one", "--node-selector", selector], "");
     assert_eq!(update("zone=").status.code(), Some(2));
     assert!(update("zone=pci").status.success());
-    assert!(err(&update("env=prod")).contains("label zone is no longer required"));
+    assert!(update("env=prod").status.success());
+    assert!(data.ok(&["secret", "inspect", "one"]).contains("pci"));
 }
 
 #[test]

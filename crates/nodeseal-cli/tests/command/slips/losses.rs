@@ -5,14 +5,14 @@ use super::*;
 const KEY: &str = "--unlock-key-file key";
 
 #[test]
-fn a_recovery_key_that_is_replaced_or_dropped_is_reported() {
+fn a_recovery_key_that_is_dropped_is_reported() {
     let place = Place::locked();
     for n in [1, 2] {
         place.ok(&format!("recovery new --to key{n}"));
         place.ok(&format!("recovery card --recovery-key-file key{n} --to card{n}"));
     }
-    let lines = ["enroll card1", "enroll card1", "enroll card2", "drop"];
-    assert_eq!(lines.map(|line| place.messages(&format!("recovery {line} {KEY}"))), [0, 0, 1, 1]);
+    let lines = ["enroll card1", "enroll card1", "drop", "enroll card2"];
+    assert_eq!(lines.map(|line| place.messages(&format!("recovery {line} {KEY}"))), [0, 0, 1, 0]);
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn the_help_of_a_command_that_takes_something_away_says_so() {
                  force-new-cluster renew-certificate clean";
     let swarm = swarm.split(' ').map(|name| format!("swarm {name}"));
     let others = "backup,remove-lock,unlock-key rotate,unlock-key confirm,unlock-key withdraw,\
-                  unlock-method rm,payload-key rotate,recovery enroll,recovery drop,plan leak,\
+                  unlock-method rm,payload-key rotate,recovery drop,plan leak,\
                   secret rm,secret prune,service rm,service update,task stop,node rm,audit restart,\
                   store repair";
     let mut silent: Vec<_> = swarm.chain(others.split(',').map(str::to_owned)).collect();

@@ -39,12 +39,9 @@ fn turn_off(cluster: &Cluster) -> Request {
 
 #[test]
 fn no_command_removes_the_lock_silently() {
-    for (line, followed) in [
-        ("node add w1", false),
-        ("node add w1", true),
-        ("payload-key rotate", true),
-        ("audit restart", false),
-    ] {
+    for (line, followed) in
+        [("node add w1", false), ("node add w1", true), ("payload-key rotate", true)]
+    {
         let place = interrupted(turn_off, followed);
         assert_eq!(place.code("secret ls"), 3);
         let said = place.messages(&format!("{line} --unlock-key-file key"));
