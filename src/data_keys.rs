@@ -36,7 +36,7 @@ mod value;
 pub use census::{Census, Tally};
 pub use change::KeyChange;
 pub use entry::Entries;
-pub use head::STAMP_LEN;
+pub use head::{HEAD_LEN, STAMP_LEN};
 use head::{Kind, Stamp};
 use names::Names;
 pub use reseal::Resealer;

@@ -20,7 +20,9 @@ const VERSION: u8 = 1;
 /// Set in the kind of what a tenant sealed, which its parent's census and resealer pass over.
 const OF_TENANT: u8 = 0x80;
 const START_LEN: usize = 8;
-pub(super) const HEAD_LEN: usize = START_LEN + 8;
+
+/// The length of the head of a sealed value, in bytes. It is not secret, and names the DEK.
+pub const HEAD_LEN: usize = START_LEN + 8;
 
 /// The length of a stamp, in bytes. Stored keys begin with theirs.
 pub const STAMP_LEN: usize = START_LEN + 32;

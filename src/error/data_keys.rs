@@ -141,7 +141,8 @@ impl fmt::Display for DataKeysError {
                 "the stored keys do not continue the loaded ones: if {ANEW}, use DataKeys::follow"
             ),
             Self::Foreign => f.write_str(
-                "the bytes belong to another set of keys: check the database and the tenant",
+                "the bytes belong to another set of keys: check the database and the tenant; to write \
+                 another tenant's row, delete it first",
             ),
             Self::Disabled(id) => {
                 write!(f, "sealed under DEK {id}, which is disabled: enable it, then re-seal")

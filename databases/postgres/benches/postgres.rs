@@ -19,6 +19,7 @@ const VALUE: &[u8] = &[b'v'; 100];
 const SCHEMA: &str = "
     CREATE TABLE nodeseal_keys (id text PRIMARY KEY, value bytea NOT NULL);
     CREATE TABLE nodeseal_records (id text PRIMARY KEY, value bytea NOT NULL);
+    CREATE TABLE tenants (id text PRIMARY KEY, value bytea NOT NULL);
     CREATE TABLE sealed (id int8 PRIMARY KEY, value bytea NOT NULL) WITH (autovacuum_enabled = off);
     CREATE TABLE plain (id int8 PRIMARY KEY, value bytea NOT NULL) WITH (autovacuum_enabled = off)";
 const PUT_PLAIN: &str =
@@ -39,11 +40,14 @@ async fn main() -> DatabaseResult<()> {
     let pool = PgPoolOptions::new().max_connections(WRITERS + 2).connect(&server.url()).await?;
     sqlx::raw_sql(SCHEMA).execute(&pool).await?;
     let key = std::sync::Arc::new(UnlockKey::generate()?);
-    let tables =
-        Tables::new().label("t", Column::new("sealed", "value", "id", IdBytes::BigEndian64));
+    let tables = Tables::new()
+        .label("t", Column::new("sealed", "value", "id", IdBytes::BigEndian64))
+        .label("tenants", Column::new("tenants", "value", "id", IdBytes::Text));
     let start = async |tables| -> DatabaseResult<_> {
-        let options =
-            StartOptions::new("prod").key(key.clone()).unsealed(|_, _, it| Some(it.into()));
+        let options = StartOptions::new("prod")
+            .key(key.clone())
+            .tenants("tenants")
+            .unsealed(|_, _, it| Some(it.into()));
         let keys = SharedKeys::start(Postgres::new(pool.clone(), tables).await?, options).await?;
         Ok(Bench { pool: pool.clone(), keys })
     };
@@ -53,6 +57,11 @@ async fn main() -> DatabaseResult<()> {
 
     bench.writes("default").await?;
     prepared.writes("prepared").await?;
+    bench.keys.create_tenant("acme").await?;
+    for (Bench { pool, keys }, mode) in [(bench.clone(), "default"), (prepared.clone(), "prepared")]
+    {
+        Bench { pool, keys: keys.tenant("acme") }.writes(&format!("{mode}, a tenant")).await?;
+    }
     bench.key_changes().await?;
     bench.reseal(rows).await?;
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();

@@ -2,7 +2,8 @@
 //!
 //! Queries for a single row take them through [`Inputs`], and return bytes in hexadecimal, whatever `bytea_output` is.
 
-use nodeseal::data_keys::{DatabaseResult, STAMP_LEN};
+use nodeseal::data_keys::{DatabaseResult, HEAD_LEN, RowChange, STAMP_LEN};
+use sha2::{Digest, Sha256};
 
 use crate::id::{IdBytes, IdType};
 use crate::inputs::{Inputs, Query};
@@ -202,16 +203,27 @@ impl Table {
         format!(" AND EXISTS (SELECT {row} AND {found} = {stamp} FOR SHARE)")
     }
 
-    /// It is one statement, so if a trigger alters the id or the bytes, it fails by a division by zero.
+    /// It is one statement, so if a trigger alters the id or the bytes, it fails by a division by zero. Unless it
+    /// `overwrites`, it skips a row that has another head than `old`.
     pub(crate) fn put(
         &self,
         mut inputs: Inputs,
         row: &str,
-        new: Option<&[u8]>,
+        RowChange { old, new, .. }: &RowChange,
+        overwrites: bool,
         guards: &str,
     ) -> Query {
         let Self { name, id, value, .. } = self;
-        let (new, is_whole) = inputs.bytes_and_check(new, &self.bytes());
+        let unchanged = if overwrites {
+            "true".to_owned()
+        } else {
+            // The old bytes may be plaintext.
+            let head = old.as_ref().map(|old| Sha256::digest(&old[..old.len().min(HEAD_LEN)]));
+            let head = inputs.bytes(head.as_ref().map(|head| &head[..]));
+            let found = format!("sha256(substring({} FOR {HEAD_LEN}))", self.bytes());
+            format!("{found} IS NOT DISTINCT FROM {head}")
+        };
+        let (new, is_whole) = inputs.bytes_and_check(new.as_deref(), &self.bytes());
         let (row, new) = (inputs.text(row), self.encoded(&new));
         let check = format!("RETURNING 1 / ({is_whole} AND t.{id}::text = {row})::int");
         if self.is_insertable {
@@ -219,10 +231,12 @@ impl Table {
             inputs.finish(
                 &format!("INSERT INTO {name} AS t ({id}, {value}) SELECT {row}::{id_type}, {new} WHERE true"),
                 guards,
-                &format!("ON CONFLICT ({id}) DO UPDATE SET {value} = excluded.{value} {check}"),
+                &format!("ON CONFLICT ({id}) DO UPDATE SET {value} = excluded.{value} WHERE {unchanged} {check}"),
             )
         } else {
-            let update = format!("UPDATE {name} t SET {value} = {new} WHERE {}", self.has_id(&row));
+            let has_id = self.has_id(&row);
+            let update =
+                format!("UPDATE {name} t SET {value} = {new} WHERE {has_id} AND {unchanged}");
             inputs.finish(&update, guards, &check)
         }
     }

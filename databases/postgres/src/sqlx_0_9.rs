@@ -153,12 +153,30 @@ impl Postgres {
         Ok(conditions)
     }
 
+    async fn put_or_swap(&self, write: &GuardedWrite, as_caller: bool) -> DatabaseResult<usize> {
+        let table = self.table(&write.label)?;
+        let changed =
+            if as_caller { self.put(write).await? } else { self.swap(write, Old::Bytes).await? };
+        if let [RowChange { id, old: None, .. }] = &write.rows[..]
+            && changed == 0
+            && !table.is_insertable
+            && self.row(&write.label, id, as_caller).await?.is_none()
+        {
+            return Err(format!(
+                "a new row of {} needs more columns: insert it yourself, with seal_in",
+                table.name
+            )
+            .into());
+        }
+        Ok(changed)
+    }
+
     async fn put(&self, write: &GuardedWrite) -> DatabaseResult<usize> {
         let (table, mut changed) = (self.table(&write.label)?, 0);
         for row in &write.rows {
             let (id, mut inputs) = (self.id(&write.label, &row.id)?, self.inputs());
             let guards = self.guards(&mut inputs, write)?;
-            let query = bound(table.put(inputs, &id, row.new.as_deref(), &guards))?;
+            let query = bound(table.put(inputs, &id, row, write.overwrites, &guards))?;
             changed += match self.pool.execute(query).await {
                 // A race that was lost under REPEATABLE READ or SERIALIZABLE. `SharedKeys::put` tries again.
                 Err(error) if has_code(&error, &["40001"]) => 0,
@@ -281,24 +299,11 @@ impl Database for Postgres {
     }
 
     async fn write(&self, write: &GuardedWrite) -> DatabaseResult<usize> {
-        let table = self.table(&write.label)?;
-        let changed = if write.overwrites {
-            self.put(write).await?
-        } else {
-            self.swap(write, Old::Bytes).await?
-        };
-        if let [RowChange { id, old: None, .. }] = &write.rows[..]
-            && changed == 0
-            && !table.is_insertable
-            && self.row(&write.label, id, write.overwrites).await?.is_none()
-        {
-            return Err(format!(
-                "a new row of {} needs more columns: insert it yourself, with seal_in",
-                table.name
-            )
-            .into());
-        }
-        Ok(changed)
+        self.put_or_swap(write, write.overwrites).await
+    }
+
+    async fn write_as_tenant(&self, write: &GuardedWrite) -> DatabaseResult<usize> {
+        self.put_or_swap(write, true).await
     }
 
     async fn write_skipping_locked(&self, write: &GuardedWrite) -> DatabaseResult<usize> {

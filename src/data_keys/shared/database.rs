@@ -113,6 +113,33 @@ pub trait Database: Send + Sync {
         self.write(write)
     }
 
+    /// Like [`Database::write`], for the one row of a tenant's [`put`](super::SharedKeys::put). Where row-level security
+    /// applies, it has the rights of [`Database::get`]. By default, it calls `write`.
+    ///
+    /// It may also write if the row is absent, or begins with the same [`HEAD_LEN`](crate::data_keys::HEAD_LEN) bytes as its old ones. Those name
+    /// the DEK, and so the tenant.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::data_keys::{Database, DatabaseResult, GuardedWrite};
+    /// # async fn example(db: &impl Database, write: &GuardedWrite) -> DatabaseResult<()> {
+    /// if db.write_as_tenant(write).await? == 0 {
+    ///     println!("the keys or the row have changed");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Database::write`].
+    fn write_as_tenant(
+        &self,
+        write: &GuardedWrite,
+    ) -> impl Future<Output = DatabaseResult<usize>> + Send {
+        self.write(write)
+    }
+
     /// Like [`Database::get`], for the library's own reads. Where row-level security applies, it sees what
     /// [`Database::page`] sees. By default, it calls `get`.
     fn get_unfiltered(
@@ -221,7 +248,7 @@ pub struct GuardedWrite {
     pub label: String,
     /// The changes, with distinct ids.
     pub rows: Vec<RowChange>,
-    /// `true` for [`SharedKeys::put`](super::SharedKeys::put): each row gets new bytes, whatever its old ones are.
+    /// `true` for the cluster's [`put`](super::SharedKeys::put): each row gets new bytes, whatever its old ones are.
     pub overwrites: bool,
 }
 

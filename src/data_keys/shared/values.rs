@@ -10,29 +10,56 @@ use crate::data_keys::head::{self, Head};
 use crate::error::{DataKeysError, Error, Misuse, Result};
 use crate::secret::SecretBytes;
 
+/// The number of times that a tenant tries to write a row. All but one of the row's writers may lose each round.
+const RACES: usize = 1024;
+
 impl<D: Database> SharedKeys<D> {
     /// Seals `value`, and inserts or overwrites the row `id` under `label`. [`SharedKeys`] has an example.
+    ///
+    /// A [tenant](SharedKeys::tenant) reads the row first, and never overwrites another tenant's value.
     ///
     /// # Errors
     ///
     /// Fails like [`DataKeys::seal`](crate::DataKeys::seal), with [`DataKeysError::Unmapped`] or
     /// [`DataKeysError::NoTenant`], or with [`Misuse::State`] for the label of tenants.
+    ///
+    /// A tenant gets [`DataKeysError::Foreign`] if a tenant sealed the row under a DEK that this one does not hold. That
+    /// includes the rows of an erased tenant: delete those before you use their ids again.
     pub async fn put(&self, label: &str, id: impl AsRef<[u8]>, value: &[u8]) -> Result<()> {
-        let id = id.as_ref();
-        for attempt in 0..ATTEMPTS {
+        self.check_mapped(label)?;
+        let (id, overwrites, mut foreign) = (id.as_ref(), self.tenant.is_none(), None);
+        for attempt in 0..if overwrites { ATTEMPTS } else { RACES } {
+            let mut row = RowChange { id: id.to_owned(), old: None, new: None };
+            if !overwrites {
+                // Before the tenant's keys, so that these are at least as new as its row.
+                row.old = self.db.get(label, id).await.map_err(Error::Database)?;
+            }
             let is_fresh = attempt == 0 && self.node.may_write();
             let parent =
                 if is_fresh { Owner::parent(self.node.keys()) } else { self.parent().await? };
-            let write = self.owner(&mut Direct::AsCaller, &parent).await.and_then(|owner| {
-                let new = Some(self.seal(&owner, label, id, value)?);
-                let rows = vec![RowChange { id: id.to_owned(), old: None, new }];
-                let (guards, label) = (parent.guards(&owner), label.to_owned());
-                Ok(GuardedWrite { guards, label, rows, overwrites: true })
-            });
-            if write.is_err() && self.is_outdated(&parent).await? {
+            let owner = self.owner(&mut Direct::AsCaller, &parent).await;
+            let sealed = owner.and_then(|owner| Ok((self.seal(&owner, label, id, value)?, owner)));
+            if sealed.is_err() && self.is_outdated(&parent).await? {
                 continue;
             }
-            if self.db.write(&write?).await.map_err(Error::Database)? != 0 {
+            let (new, owner) = sealed?;
+            let head = row.old.as_deref().and_then(|old| Head::parse(old).ok());
+            if head.is_some_and(|head| head.of_tenant && !owner.keys.set.holds(head.dek)) {
+                // Its own row may have been re-sealed, and the DEK destroyed, since it was read.
+                if foreign == row.old {
+                    return Err(DataKeysError::Foreign.into());
+                }
+                foreign = row.old.take();
+                continue;
+            }
+            row.new = Some(new);
+            let (guards, label) = (parent.guards(&owner), label.to_owned());
+            let write = GuardedWrite { guards, label, rows: vec![row], overwrites };
+            let changed = match overwrites {
+                true => self.db.write(&write).await,
+                false => self.db.write_as_tenant(&write).await,
+            };
+            if changed.map_err(Error::Database)? != 0 {
                 return Ok(());
             }
         }
@@ -40,7 +67,8 @@ impl<D: Database> SharedKeys<D> {
     }
 
     /// Guards the caller's transaction, and returns the sealed value to store in it as the row `id` under `label`.
-    /// Discard the bytes if the transaction, or the savepoint around this call, is rolled back.
+    /// Discard the bytes if the transaction, or the savepoint around this call, is rolled back. It does not read that row,
+    /// so your statement decides whether another tenant's value is overwritten.
     ///
     /// # Examples
     ///

@@ -11,6 +11,7 @@ mod races;
 mod replicated;
 mod restored;
 mod starting;
+mod tenants;
 mod unlocking;
 
 use std::collections::BTreeMap;

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use nodeseal::data_keys::{
-    Database, DatabaseDuty, KEYS, KeyChange, Permit, SharedKeys, StartOptions,
+    DataKeysError, Database, DatabaseDuty, KEYS, KeyChange, Permit, SharedKeys, StartOptions,
 };
 use nodeseal::secret::SecretKey;
 use nodeseal::{DataKeys, Error, UnlockKey};
@@ -50,6 +50,9 @@ pub(super) fn transactions(subject: &impl Subject) {
         assert!(subject.put_in_transaction(writer, &id, b"value", &mut || {}));
         assert_eq!(subject.block_on(writer.get(SECRETS, &id)).unwrap().unwrap().expose(), b"value");
     }
+    subject.block_on(changer.create_tenant(subject.id(2))).unwrap();
+    let put = subject.block_on(changer.tenant(subject.id(2)).put(SECRETS, &id, b"other"));
+    assert!(matches!(put, Err(Error::DataKeys(DataKeysError::Foreign))), "{put:?}");
 }
 
 pub(super) fn without_faults(subject: &impl Subject) {

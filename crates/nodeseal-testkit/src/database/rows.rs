@@ -94,6 +94,17 @@ pub(super) fn swaps(subject: &impl Subject) {
             db.set(label, id, None);
         }
     }
+    // A tenant has read one of these, and the row has become another tenant's.
+    let (ours, theirs) = (sealed(1), new_keys().1.seal(SECRETS, "", b"").unwrap());
+    for old in [None, Some(&b"plain"[..]), Some(&ours)] {
+        let write = unguarded(SECRETS, vec![change(&id, old, Some(&sealed(2)))]);
+        for (found, changed) in [(Some(&theirs[..]), 0), (old, 1)] {
+            other.set(SECRETS, &id, found);
+            assert_eq!(subject.block_on(db.1.write_as_tenant(&write)).unwrap(), changed);
+            assert_eq!(db.get(SECRETS, &id).as_deref() == found, changed == 0, "a tenant's put");
+        }
+    }
+    db.set(SECRETS, &id, None);
     let rows =
         vec![change(&id, Some(b"gone"), Some(b"a")), change(&subject.id(2), None, Some(b"b"))];
     assert_eq!(db.write(&unguarded(SECRETS, rows)), 1, "a row that has changed must be skipped");
@@ -106,21 +117,22 @@ pub(super) fn guards(subject: &impl Subject) {
     let rows = [(KEYS, &[][..], &stored), (TENANTS, &id, &tenant)];
     rows.iter().for_each(|(label, id, bytes)| other.set(label, id, Some(bytes)));
     let guards = rows.map(|(label, id, bytes)| RowGuard::new(label, id, bytes));
-    let writes = |(overwrites, skips): (bool, bool)| {
+    let writes = |call: &str| {
+        let overwrites = call == "put";
         let (old, new) = (db.get(SECRETS, &id), keys.seal(SECRETS, &id, b"value").unwrap());
         let rows = vec![change(&id, old.as_deref().filter(|_| !overwrites), Some(&new))];
         let write =
             GuardedWrite { guards: guards.to_vec(), overwrites, ..unguarded(SECRETS, rows) };
-        let changed = if skips {
-            subject.block_on(db.1.write_skipping_locked(&write)).unwrap()
-        } else {
-            db.write(&write)
+        let changed = match call {
+            "skipping" => subject.block_on(db.1.write_skipping_locked(&write)).unwrap(),
+            "tenant" => subject.block_on(db.1.write_as_tenant(&write)).unwrap(),
+            _ => db.write(&write),
         };
         let is_written = changed == 1;
         assert_eq!(db.get(SECRETS, &id), if is_written { Some(new) } else { old });
         is_written
     };
-    let each_write = || [(true, false), (false, false), (false, true)].map(writes);
+    let each_write = || ["put", "swap", "skipping", "tenant"].map(writes);
     for (label, id, bytes) in rows {
         // After a restore, other keys may have the same generation.
         let differing = [1, 255].map(|step| {
@@ -130,9 +142,9 @@ pub(super) fn guards(subject: &impl Subject) {
         });
         for changed in [Some(&differing[0][..]), Some(&differing[1]), None] {
             other.set(label, id, changed);
-            assert_eq!(each_write(), [false; 3], "a write ignored the guard of {label}");
+            assert_eq!(each_write(), [false; 4], "a write ignored the guard of {label}");
             other.set(label, id, Some(bytes));
-            assert_eq!(each_write(), [true; 3], "a write failed although its guards hold");
+            assert_eq!(each_write(), [true; 4], "a write failed although its guards hold");
         }
     }
 }

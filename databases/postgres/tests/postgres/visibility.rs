@@ -30,6 +30,13 @@ async fn row_level_security_fails_a_scan_unless_its_role_sees_all() {
     assert_eq!(sql_state(keeper.put("secrets", "101", b"").await), "42501");
     assert_eq!(site.whole_rows(1).await, 300);
 
+    // A tenant's `put` is subject to the policies too.
+    site.run("CREATE POLICY all_rows ON tenants USING (true)").await;
+    assert!(keeper.create_tenant("globex").await.unwrap());
+    app.tenant("globex").put("secrets", "100", b"").await.unwrap();
+    assert_eq!(sql_state(keeper.tenant("globex").put("secrets", "301", b"").await), "42501");
+    site.run("DROP POLICY all_rows ON tenants").await;
+
     // The usual policy raises an error on a connection without its setting.
     site.run(
         "ALTER POLICY some_rows ON secrets USING (id = current_setting('app.tenant'));

@@ -143,3 +143,30 @@ fn a_node_does_not_follow_a_slow_read_back_to_older_keys() {
     let sealed = ok(keys.seal_in(&mut Slow(Some(&keys)), "secrets", "0", b"0"));
     assert_eq!(dek_of(&sealed), ok(keys.status()).deks[1].id);
 }
+
+#[test]
+fn a_tenant_spares_the_value_that_another_writes_meanwhile() {
+    for id in ["absent", "0", "acme/0"] {
+        let (db, keys) = filled();
+        ok(keys.create_tenant("globex"));
+        let node = raced(&db, 1, |db, write| {
+            let id = &write.rows[0].id;
+            db.rows().remove(&("secrets".into(), id.clone()));
+            ok(start(db, options(1)).tenant("globex").put("secrets", id, b"first"));
+            commit(db, write)
+        });
+        refused!(block_on(node.tenant("acme").put("secrets", id, b"late")), DataKeys(Foreign));
+        assert_eq!(ok(keys.tenant("globex").get("secrets", id)).unwrap().expose(), b"first");
+    }
+}
+
+#[test]
+fn a_tenant_outlasts_its_own_writers_of_the_same_row() {
+    let (db, keys) = filled();
+    let node = raced(&db, 200, |db, write| {
+        ok(start(db, options(1)).tenant("acme").put("secrets", "acme/0", b"earlier"));
+        commit(db, write)
+    });
+    ok(node.tenant("acme").put("secrets", "acme/0", b"last"));
+    assert_eq!(ok(keys.tenant("acme").get("secrets", "acme/0")).unwrap().expose(), b"last");
+}
