@@ -74,7 +74,7 @@ pub trait Provider: Send + Sync {
     fn unwrap(&self, context: &[u8], blob: &[u8]) -> Result<SecretKey, WayError>;
 
     /// Returns `true` if a blob that still opens should be replaced, as after a rotation of the provider's own key. It
-    /// is called once the file is open, and by [`SharedKeys::status`](crate::data_keys::SharedKeys::status).
+    /// is called once the file is open, and for the status and the duties of [`SharedKeys`](crate::data_keys::SharedKeys).
     fn is_stale(&self, blob: &[u8]) -> bool {
         let _ = blob;
         false

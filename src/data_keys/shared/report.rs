@@ -67,6 +67,12 @@ pub enum DatabaseDuty {
     Destroy(Duration),
     /// This node lacks the table of this label, so it re-seals none of its rows, and disables and destroys no DEK.
     Unmapped(String),
+    /// The provider with this name has a newer key than its slot. Once the provider of every node has that key, call
+    /// [`set_provider`](super::SharedKeys::set_provider), and only then delete the old key.
+    ///
+    /// The maintenance does not do that itself: it cannot know whether the providers of the other nodes, which may be
+    /// down, decrypt with the new key.
+    RenewSlot(String),
 }
 
 impl fmt::Display for DatabaseDuty {
@@ -83,6 +89,11 @@ impl fmt::Display for DatabaseDuty {
             Self::ReplaceSlot(slot) => {
                 write!(f, "a leak exposed the slot {:?}: replace or remove it", slot.kind)
             }
+            Self::RenewSlot(name) => write!(
+                f,
+                "the slot {name} is under an earlier key of its service: keep that key until every \
+                 node's provider has the new one, and you have renewed the slot (SharedKeys::set_provider)"
+            ),
             Self::KeepUnlockKey => f.write_str(
                 "two unlock keys are valid: give every node the new one, then drop the old one \
                  (KeyChange::KeepUnlockKey)",

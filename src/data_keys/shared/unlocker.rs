@@ -9,9 +9,9 @@ use crate::data_keys::slots::{Slots, fingerprint};
 use crate::data_keys::stored::Stored;
 use crate::error::{DataKeysError, Error, Result};
 use crate::key::{Card, Credential, CredentialRef, UnlockKey};
-use crate::keyring::{Answer, Provider, SlotStatus, Way, WayError, is_stale};
+use crate::keyring::{Answer, Provider, Slot, SlotStatus, Way, WayError, is_stale};
 
-/// The longest that a status waits for a provider.
+/// The longest that a status or a list of duties waits for each answer of a provider.
 const STATUS_WAIT: Duration = Duration::from_secs(5);
 
 type Fingerprint = [u8; 16];
@@ -92,11 +92,27 @@ impl Unlockers {
     /// Blocks. Returns the slots that their provider calls stale.
     pub(super) fn stale(&self, slots: &Slots) -> Vec<SlotStatus> {
         let stale = slots.held.iter().zip(slots.status()).filter_map(|((slot, _), status)| {
-            let name = status.provider.as_ref()?;
-            let (_, provider, within) = self.providers.iter().find(|it| it.0 == *name)?;
-            is_stale(provider, slot.head.blob.clone(), STATUS_WAIT.min(*within)).then_some(status)
+            let (provider, within) = self.provider(status.provider.as_ref()?)?;
+            is_stale(provider, slot.head.blob.clone(), within).then_some(status)
         });
         stale.collect()
+    }
+
+    /// Blocks. Returns the providers whose slot is stale and not exposed, unless a new slot would be stale too.
+    pub(super) fn renewable(&self, slots: &Slots) -> Vec<String> {
+        let renewable = self.stale(slots).into_iter().filter(|it| !it.exposed).filter_map(|it| {
+            let name = it.provider?;
+            let (provider, within) = self.provider(&name)?;
+            let trial = Slot::enroll(&slots.identity, &name, provider, within);
+            let is_futile = trial.is_ok_and(|it| is_stale(provider, it.head.blob.clone(), within));
+            (!is_futile).then_some(name)
+        });
+        renewable.collect()
+    }
+
+    fn provider(&self, name: &str) -> Option<(&Arc<dyn Provider>, Duration)> {
+        let (_, provider, within) = self.providers.iter().find(|it| it.0 == name)?;
+        Some((provider, STATUS_WAIT.min(*within)))
     }
 }
 

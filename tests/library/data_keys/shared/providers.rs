@@ -17,6 +17,7 @@ const WITHIN: Duration = Duration::from_secs(600);
 struct Service {
     is_down: AtomicBool,
     errs: AtomicBool,
+    is_alias: AtomicBool,
     oldest: AtomicU8,
     newest: AtomicU8,
 }
@@ -28,14 +29,16 @@ impl Provider for Service {
     }
 
     fn unwrap(&self, context: &[u8], blob: &[u8]) -> Result<SecretKey, WayError> {
-        if self.is_down.load(Relaxed) || blob[0] < self.oldest.load(Relaxed) {
+        let known = self.oldest.load(Relaxed)..=self.newest.load(Relaxed);
+        if self.is_down.load(Relaxed) || !known.contains(&blob[0]) {
             return Err(WayError::Gone("down, or deleted".into()));
         }
         Token(blob[0] + u8::from(self.errs.load(Relaxed))).unwrap(context, &blob[1..])
     }
 
     fn is_stale(&self, blob: &[u8]) -> bool {
-        !self.is_down.load(Relaxed) && blob[0] != self.newest.load(Relaxed)
+        !self.is_down.load(Relaxed)
+            && (self.is_alias.load(Relaxed) || blob[0] != self.newest.load(Relaxed))
     }
 }
 
@@ -160,4 +163,45 @@ fn the_status_shows_a_stale_slot_until_the_operator_renews_it() {
     assert!(stale().is_empty());
     service.oldest.store(1, Relaxed);
     put(&start(&db, by(&service))).unwrap();
+}
+
+#[test]
+fn a_rotation_of_the_services_key_is_a_duty_and_locks_no_node_out() {
+    let (db, keys) = filled();
+    let (behind, ahead) = (enroll(&keys), Arc::<Service>::default());
+    let node = start(&db, by(&ahead));
+    assert_eq!(ok(node.maintain()).duties, []);
+    ahead.newest.store(1, Relaxed);
+    for duties in [ok(node.maintain()).duties, ok(node.duties())] {
+        assert_eq!(duties, [DatabaseDuty::RenewSlot("kms".into())]);
+    }
+    for service in [&behind, &ahead] {
+        put(&start(&db, by(service))).unwrap();
+    }
+
+    behind.newest.store(1, Relaxed);
+    ok(node.set_provider("kms", ahead.clone(), WITHIN));
+    assert!(matches!(ok(node.maintain()).duties[..], [DatabaseDuty::Destroy(_)]));
+    for service in [&behind, &ahead] {
+        service.oldest.store(1, Relaxed);
+        put(&start(&db, by(service))).unwrap();
+    }
+}
+
+#[test]
+fn no_renewal_is_due_if_it_would_not_help_or_the_slot_is_exposed() {
+    let (db, keys) = filled();
+    let service = enroll(&keys);
+    let (node, before) = (start(&db, by(&service)), row(&db, KEYS, ""));
+    service.is_alias.store(true, Relaxed);
+    assert_eq!((ok(node.maintain()).duties, row(&db, KEYS, "")), (vec![], before));
+
+    service.is_alias.store(false, Relaxed);
+    service.newest.store(1, Relaxed);
+    ok(keys.change(KeyChange::Leaked(&key(2))));
+    let duties = ok(node.maintain()).duties;
+    assert!(
+        matches!(duties[..], [DatabaseDuty::ReplaceSlot(_), DatabaseDuty::Maintain]),
+        "{duties:?}"
+    );
 }
