@@ -206,6 +206,12 @@ impl Census {
         Ok(())
     }
 
+    /// Returns `true` if it counted nothing, as a scan of the wrong table or with the wrong role does.
+    pub(super) fn is_empty(&self) -> bool {
+        let is_empty = |it: &Tally| it.under.is_empty() && it.plaintext == 0 && it.unknown == 0;
+        self.tallies.values().all(is_empty)
+    }
+
     /// Fails unless the census allows the destruction of `dek`.
     pub(super) fn clears(&self, dek: DekId, set: &Set, names: &Names) -> Result<()> {
         let disabled = set.disabled_at(dek)?;

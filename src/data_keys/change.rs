@@ -9,7 +9,7 @@ use super::names::Names;
 use super::set::{Fresh, Set};
 use super::slots::Slots;
 use super::stored;
-use crate::error::{Misuse, Result};
+use crate::error::{DataKeysError, Misuse, Result};
 use crate::key::{Costs, DekId, Passphrase, RecoveryCard, UnlockKey, valid_name};
 use crate::keyring::{Opener, Provider, Slot, SlotStatus, WayError};
 
@@ -38,7 +38,7 @@ pub enum KeyChange<'a> {
     Disable(&'a [DekId]),
     /// Makes disabled DEKs open again.
     Enable(&'a [DekId]),
-    /// Destroys one or more disabled DEKs, if the census shows that nothing needs them.
+    /// Destroys one or more disabled DEKs, if the census has counted something, and nothing that needs them.
     Destroy(&'a [DekId], &'a Census),
     /// Destroys disabled DEKs without a census. Whatever is still sealed under them is lost.
     DestroyUnchecked(&'a [DekId]),
@@ -73,6 +73,9 @@ impl KeyChange<'_> {
             }
             Self::Destroy(ids, census) => {
                 ids.iter().try_for_each(|id| census.clears(*id, set, names))?;
+                if census.is_empty() {
+                    return Err(DataKeysError::NoRows.into());
+                }
                 set.destroy(ids)
             }
             Self::DestroyUnchecked(ids) => set.destroy(ids),
@@ -118,8 +121,8 @@ impl DataKeys {
     /// - Any error of [`DataKeys::check`], so that a stale handle never overwrites another node's DEK.
     /// - [`Error::Misuse`](crate::Error::Misuse) if the change does not fit the state or exceeds a limit.
     /// - [`Error::UnknownDek`](crate::Error::UnknownDek) for a DEK that was destroyed.
-    /// - [`NotScanned`](super::DataKeysError::NotScanned), [`InUse`](super::DataKeysError::InUse) or
-    ///   [`Strays`](super::DataKeysError::Strays) if the census does not allow a destruction.
+    /// - [`NotScanned`](super::DataKeysError::NotScanned), [`InUse`](super::DataKeysError::InUse),
+    ///   [`Strays`](super::DataKeysError::Strays) or [`NoRows`](super::DataKeysError::NoRows) if the census does not allow a destruction.
     pub fn change(&self, stored: &[u8], change: KeyChange<'_>) -> Result<Vec<u8>> {
         if let KeyChange::Leaked(key) = change {
             return self.leaked(stored, key, 0);

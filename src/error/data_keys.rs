@@ -232,7 +232,8 @@ impl fmt::Display for DataKeysError {
             ),
             Self::NoRows => f.write_str(
                 "no DEK was destroyed: the tables show no sealed value; check their names and the \
-                 role, or pass Permit::NoRows",
+                 role; if they are empty, pass Permit::NoRows, or without SharedKeys use \
+                 KeyChange::DestroyUnchecked",
             ),
             Self::Orphans(label) => write!(
                 f,

@@ -143,3 +143,22 @@ fn no_damaged_count_is_merged() {
         assert_eq!(error.kind(), nodeseal::ErrorKind::Corrupted);
     }
 }
+
+#[test]
+fn an_empty_census_destroys_nothing() {
+    let mut node = Node::new(&["t", "tenants"]);
+    let old = node.disable_all();
+    let census = node.census(&[("t", &[]), ("tenants", &[&node.stored])]);
+    refused!(node.try_change(KeyChange::Destroy(&old, &census)), DataKeys(NoRows));
+
+    let (keys, stamp) = (&node.keys, &node.stored);
+    let change = |row: &[u8], change| keys.change_tenant(stamp, "tenants", "acme", row, change);
+    let row = keys.create_tenant(stamp, "tenants", "acme").unwrap();
+    let old = keys.tenant("tenants", "acme", &row).unwrap().deks(DekState::Active);
+    let row = change(&change(&row, KeyChange::Rotate).unwrap(), KeyChange::Disable(&old)).unwrap();
+    let mut census = keys.tenant("tenants", "acme", &row).unwrap().census(&row).unwrap();
+    scan(&mut census, "t", &[]);
+    scan(&mut census, "tenants", &[&row]);
+    refused!(change(&row, KeyChange::Destroy(&old, &census)), DataKeys(NoRows));
+    change(&row, KeyChange::DestroyUnchecked(&old)).unwrap();
+}
