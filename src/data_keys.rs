@@ -185,12 +185,13 @@ impl DataKeys {
     ///
     /// Fails with [`DataKeysError::Older`], [`DataKeysError::Diverged`] or [`DataKeysError::Foreign`]. The handle is
     /// then unchanged.
-    pub fn advance(&mut self, newer: Self) -> Result<()> {
+    pub fn advance(&mut self, mut newer: Self) -> Result<()> {
         match self.set.compare(&newer.set.stamp) {
             Ok(()) | Err(DataKeysError::Reload) if newer.set.continues(&self.set.stamp) => {}
             Ok(()) | Err(DataKeysError::Reload) => return Err(DataKeysError::Diverged.into()),
             Err(refusal) => return Err(refusal.into()),
         }
+        newer.remember(self);
         self.replace(newer);
         Ok(())
     }
@@ -204,7 +205,7 @@ impl DataKeys {
     }
 
     fn replace(&mut self, mut other: Self) {
-        other.remember(self);
+        other.set.keep_abandoned(&self.set);
         if !self.is_tenant() {
             self.leaks.store(other.set.leaks, Ordering::Release);
             other.leaks = Arc::clone(&self.leaks);

@@ -16,8 +16,8 @@ impl DataKeys {
     ///
     /// Call it only inside a write transaction, where the stored keys are the truth. A replica may lag: there, reload.
     ///
-    /// After a restore, [`DataKeys::status`] lists the slots that were dropped and are back. Never restore the keys
-    /// without the rows: this call then discards the newer DEKs, of which it may have the last copy.
+    /// If the stored keys lack DEKs that this handle has, it keeps those, only to open with. So after a restore of the keys
+    /// without the rows, run a [`Resealer`](super::Resealer) with this handle before you drop it.
     ///
     /// # Examples
     ///
@@ -40,6 +40,9 @@ impl DataKeys {
     /// Fails like [`DataKeys::unlock`], with [`DataKeysError::Foreign`], with [`Error::RolledBack`] for keys from before
     /// a leak that this handle knows of, or with [`Misuse::State`](crate::Misuse::State) for a tenant. The handle is then
     /// unchanged.
+    ///
+    /// It fails with [`DataKeysError::Restored`] if a key or slot that this handle knows as dropped opens the active DEK of
+    /// the restored keys. Then unlock those keys as a new handle, and drop the slot again, or rotate if they lack it.
     ///
     /// Given more than a stamp, it fails with [`Error::Corrupted`] if the bytes are damaged. **Do not restart then**: no
     /// node could unlock them. On the node with the highest generation, store the result of
@@ -93,15 +96,30 @@ impl DataKeys {
         if let Err(foreign @ Error::DataKeys(DataKeysError::Foreign)) = self.check(stored) {
             return Err(foreign.into());
         }
-        let other = unlock(cluster)?;
+        let mut other = unlock(cluster)?;
         let (found, expected) = (other.set.leaks, self.set.leaks);
         if found < expected {
             return Err(Error::rolled_back("count of leaks", found, expected)
                 .because(ErrorCause::ForgottenLeak)
                 .into());
         }
+        other.remember(self);
+        if self.has_dropped_a_key_of(&other)? {
+            return Err(Error::from(DataKeysError::Restored).into());
+        }
         self.replace(other);
         Ok(self)
+    }
+
+    /// Returns `true` if a slot that this handle knows as dropped is back in `restored`, or was added after those keys
+    /// and so opens their active DEK through a later copy.
+    fn has_dropped_a_key_of(&self, restored: &Self) -> Result<bool> {
+        let (ours, theirs) = (self.slots()?, restored.slots()?);
+        let forgets_a_drop = !restored.set.continues(&self.set.stamp)
+            && ours.spent.last().is_some_and(|last| !theirs.spent.contains(last));
+        let is_old =
+            self.set.holds(restored.set.active().id()) || self.set.continues(&restored.set.stamp);
+        Ok(theirs.returned().count() > 0 || (forgets_a_drop && is_old))
     }
 
     /// Returns `true` if `damaged` has this handle's stamp, or all that follows its stamp.

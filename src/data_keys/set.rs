@@ -73,6 +73,8 @@ pub(super) struct Set {
     pub(super) exposed_below: u32,
     /// The number of leaks that were declared, or that a tenant has answered.
     pub(super) leaks: u64,
+    /// The DEKs that a restore took from this handle, which may be their last copy. They only open, and are not stored.
+    abandoned: Vec<Arc<Dek>>,
 }
 
 fn short([a, b, c, d, ..]: [u8; 8]) -> [u8; 4] {
@@ -83,7 +85,15 @@ impl Set {
     pub(super) fn first(kind: Kind, set: [u8; 16], leaks: u64, fresh: &Fresh) -> Self {
         let stamp = Stamp { kind, set, generation: 1, change: fresh.change };
         let deks = vec![fresh.dek(1)];
-        Self { stamp, lineage: Vec::new(), deks, active: 0, exposed_below: 0, leaks }
+        Self {
+            stamp,
+            lineage: Vec::new(),
+            deks,
+            active: 0,
+            exposed_below: 0,
+            leaks,
+            abandoned: Vec::new(),
+        }
     }
 
     /// Returns the next generation, not yet changed.
@@ -159,6 +169,9 @@ impl Set {
 
     /// Returns the DEK that opens data under `id`, and counts the attempts at old ones.
     pub(super) fn opener(&self, id: DekId, attempts: u64) -> Result<&Dek> {
+        if let Some(dek) = self.abandoned.iter().find(|dek| dek.id() == id) {
+            return Ok(dek);
+        }
         let at = self.position(id)?;
         let Held { dek, disabled } = &self.deks[at];
         if at < self.active {
@@ -175,6 +188,14 @@ impl Set {
                 self.deks[at].dek.attempts.fetch_add(attempts, Ordering::Relaxed);
             }
         }
+    }
+
+    /// Takes over the DEKs of `before` that open, and that are missing although no later change has destroyed them.
+    pub(super) fn keep_abandoned(&mut self, before: &Self) {
+        let is_restored = !self.continues(&before.stamp);
+        let lost = before.deks.iter().filter(|held| is_restored && held.disabled == 0);
+        let deks = before.abandoned.iter().chain(lost.map(|held| &held.dek));
+        self.abandoned = deks.filter(|dek| !self.holds(dek.id())).cloned().collect();
     }
 
     fn push(&mut self, fresh: &Fresh, limit: usize) -> Result<()> {
@@ -276,7 +297,7 @@ impl Set {
         {
             return Err(input.damaged());
         }
-        Ok(Self { stamp, lineage, deks, active, exposed_below, leaks })
+        Ok(Self { stamp, lineage, deks, active, exposed_below, leaks, abandoned: Vec::new() })
     }
 }
 

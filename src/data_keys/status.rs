@@ -26,8 +26,8 @@ pub struct DataKeysStatus {
     pub slots: Vec<SlotStatus>,
     /// The number of leaks that were declared. After each, every tenant must rotate.
     pub leaks: u64,
-    /// The dropped slots that a restore has brought back. Their secrets open what this handle seals now, so drop them
-    /// again. A handle that was unlocked after the restore does not know of them.
+    /// The dropped slots that a restore has brought back. Drop them again. Only
+    /// [`SharedKeys::status`](super::SharedKeys::status) fills this in, on a node that has run since before the restore.
     pub returned: Vec<SlotStatus>,
     /// The slots that their provider [calls stale](crate::keyring::Provider::is_stale), as after a rotation of its own
     /// key. Call `set_provider` before the old key is deleted. Only [`SharedKeys::status`](super::SharedKeys::status)

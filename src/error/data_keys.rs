@@ -186,7 +186,8 @@ impl fmt::Display for DataKeysError {
             Self::Restored => f.write_str(
                 "a dropped or leaked key opens the restored keys: do not restart this node; give it \
                  the backup's unlock key with SharedKeys::accept, repeat the key change (after a leak, \
-                 only KeyChange::Leaked will do) or call accept_restore, and then do the duties",
+                 only KeyChange::Leaked will do) or call accept_restore, and then do the duties; without \
+                 SharedKeys, repeat the key change on a new handle",
             ),
             Self::Abandoned => f.write_str(
                 "the row is newer than the restored keys: do not restart this node, and call \

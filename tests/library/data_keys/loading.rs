@@ -57,6 +57,27 @@ fn a_handle_tells_newer_older_diverged_and_foreign_bytes_apart() {
 }
 
 #[test]
+fn a_restore_of_the_keys_alone_leaves_the_newer_rows_open_to_be_resealed() {
+    let mut node = Node::new(&["t"]);
+    let backup = node.stored.clone();
+    node.change(KeyChange::Rotate);
+    let mut row = node.keys.seal("t", "r", b"newer").unwrap();
+    node.stored = backup;
+    let written = node.keys.follow(&node.stored, &key(1)).unwrap().seal("t", "s", b"").unwrap();
+    unlock(&node.stored).open("t", "s", &written).unwrap();
+    node.change(KeyChange::Rotate);
+    assert_eq!(node.keys.open("t", "r", &row).unwrap().expose(), b"newer");
+
+    let old = row.clone();
+    let store = |_: &[u8], new: &[u8]| {
+        row = new.to_vec();
+        Ok::<_, nodeseal::Error>(true)
+    };
+    nodeseal::data_keys::Resealer::new("t").value(&node.keys, "r", &old, store).unwrap();
+    assert_eq!(unlock(&node.stored).open("t", "r", &row).unwrap().expose(), b"newer");
+}
+
+#[test]
 fn a_stale_handle_cannot_overwrite_the_dek_of_another_node() {
     let mut node = Node::new(&["t"]);
     let stale = unlock(&node.stored);

@@ -220,21 +220,25 @@ fn a_provider_follows_a_restore_but_not_to_before_a_leak() {
 }
 
 #[test]
-fn the_status_lists_dropped_slots_that_a_restore_brought_back() {
+fn a_restore_that_a_dropped_key_opens_is_not_followed() {
     let mut node = Node::new(&["t"]);
+    let without = node.stored.clone();
     set_provider(&mut node, "kms", 7).unwrap();
-    node.unlock_key = key(2);
-    node.change(KeyChange::AddUnlockKey(&key(2)));
-    let backup = node.stored.clone();
-    node.change(KeyChange::KeepUnlockKey(&key(2)));
-    set_provider(&mut node, "kms", 8).unwrap();
-    let mut returned = |stored: &[u8]| {
-        let status = node.keys.follow(stored, &key(2)).unwrap().status();
-        status.returned.iter().map(|slot| slot.kind).collect::<Vec<_>>()
-    };
-    assert_eq!(returned(&backup), [SlotKind::UnlockKey, SlotKind::Provider]);
-    assert_eq!(returned(&node.stored), []);
-    assert_eq!(unlock(&backup).status().returned, []);
+    let with = node.stored.clone();
+    node.keys = unlock(&with);
+    node.change(KeyChange::RemoveSlot(&node.keys.status().slots[1]));
+    let changed = |stored: &[u8], change| unlock(stored).change(stored, change).unwrap();
+    let slot = unlock(&with).status().slots.remove(1);
+    let (dropped, rotated) = (KeyChange::RemoveSlot(&slot), KeyChange::Rotate);
+    // The provider opens the active DEK of `without` too, through a copy of `with`.
+    let declared = changed(&without, KeyChange::Declare(&["u"]));
+    for restored in [&with, &changed(&with, rotated), &without, &declared] {
+        refused!(node.keys.follow(restored, &key(1)), DataKeys(Restored));
+        node.keys.check(&node.stored).unwrap();
+    }
+    for mended in [changed(&without, rotated), changed(&with, dropped)] {
+        unlock(&node.stored).follow(&mended, &key(1)).unwrap().check(&mended).unwrap();
+    }
 }
 
 #[test]
