@@ -19,6 +19,7 @@ mod report;
 mod start;
 mod survey;
 mod tenants;
+mod trial;
 mod unlocker;
 mod values;
 mod worker;

@@ -202,8 +202,9 @@ impl fmt::Display for DataKeysError {
                 "cannot use the provider {why}"
             ),
             Self::NoRowOpens => f.write_str(
-                "no keys were created, because few or none of the existing rows open: set \
-                 StartOptions::unsealed, and check the old key that it uses",
+                "nothing was written, because few or none of the unsealed rows open: set \
+                 StartOptions::unsealed, and check the old key that it uses; if that is right, delete \
+                 the rows that do not open",
             ),
             Self::Unmapped(label) => write!(
                 f,

@@ -7,6 +7,7 @@ use super::maintain::open;
 use super::pass::{Plan, Row, Step};
 use super::report::PassReport;
 use super::survey::Survey;
+use super::trial::Trial;
 use crate::data_keys::head::{self, Head};
 use crate::error::{DataKeysError, Misuse, Result};
 
@@ -14,6 +15,10 @@ impl<D: Database> SharedKeys<D> {
     /// Seals every row that [`StartOptions::unsealed`](super::StartOptions::unsealed) opens, and checks that the sealed
     /// ones open. `tenant_of` gets a row's label and id, and returns the id of its tenant, if it has one. A sealed row keeps
     /// its owner: see [`SharedKeys::move_to_tenants`].
+    ///
+    /// It first tries all unsealed rows. If some of a label open, but fewer than one in twenty, that looks like a wrong key
+    /// of a cipher without authentication. It then seals nothing, and lists those rows with [`DataKeysError::NoRowOpens`].
+    /// If the key is right, delete the rows that do not open.
     ///
     /// # Examples
     ///
@@ -38,6 +43,11 @@ impl<D: Database> SharedKeys<D> {
         if options.unsealed.is_none() {
             return Err(Misuse::State("a migration needs StartOptions::unsealed").into());
         }
+        self.check_parent()?;
+        let mut is_noise = false;
+        for label in &self.node.labels {
+            is_noise |= Trial::of(&*self.db, options, label).await?.is_noise();
+        }
         let plan = |survey: &Survey, row: Row<'_>| {
             if !head::is_unsealed(row.stored) || options.tenants.as_deref() == Some(row.label) {
                 return open(survey, row).map(|_| Step::Keep);
@@ -45,6 +55,9 @@ impl<D: Database> SharedKeys<D> {
             let owner =
                 tenant_of(row.label, row.id).map_or(Ok(0), |id| self.position_of(survey, id));
             let value = options.open_unsealed(row.label, row.id, row.stored)?;
+            if is_noise {
+                return Err(DataKeysError::NoRowOpens.into());
+            }
             Ok(Step::Seal(owner?, value))
         };
         self.migrate_by(&plan).await

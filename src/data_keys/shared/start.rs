@@ -3,16 +3,14 @@
 use std::sync::Arc;
 
 use super::SharedKeys;
-use super::access::{Pages, swap};
+use super::access::swap;
 use super::database::{Database, KEYS, RowChange};
 use super::node::Node;
 use super::options::StartOptions;
-use crate::data_keys::{DataKeys, KeyChange, encoded, head};
+use super::trial::Trial;
+use crate::data_keys::{DataKeys, KeyChange};
 use crate::error::{DataKeysError, Error, ErrorKind, Misuse, Result};
 use crate::key::valid_name;
-
-/// At a first start, one row in so many must open. A wrong key of AES-CBC seems to open one in 256.
-const ONE_IN: u64 = 20;
 
 impl<D: Database> SharedKeys<D> {
     /// Unlocks the stored keys, and declares the database's labels in them. If there are none, it reads all rows and
@@ -63,20 +61,12 @@ async fn create(db: &impl Database, options: &StartOptions, labels: &[&str]) -> 
         Misuse::State("the database has no keys yet: give the first start an unlock key");
     let (mut has_rows, mut has_opened) = (false, false);
     for label in labels {
-        let (mut pages, mut rows, mut opened) = (Pages::of(label), 0, 0);
-        while pages.next(db).await? {
-            // An empty row, such as a column's default, says nothing about the old key.
-            for (id, stored) in pages.rows.iter().filter(|(_, stored)| !stored.is_empty()) {
-                if !head::is_unsealed(stored) || encoded::contains_sealed(stored) {
-                    return Err(DataKeysError::NeedsRepair.into());
-                }
-                rows += 1;
-                opened +=
-                    u64::from(!has_opened && options.open_unsealed(label, id, stored).is_ok());
-            }
+        let trial = Trial::of(db, options, label).await?;
+        if trial.has_sealed {
+            return Err(DataKeysError::NeedsRepair.into());
         }
-        has_rows |= rows != 0;
-        has_opened |= rows != 0 && opened * ONE_IN >= rows;
+        has_rows |= trial.rows != 0;
+        has_opened |= trial.opened != 0 && !trial.is_noise();
     }
     if has_rows && !has_opened {
         return Err(DataKeysError::NoRowOpens.into());

@@ -67,6 +67,22 @@ fn a_first_start_demands_one_row_in_twenty_of_some_label() {
 }
 
 #[test]
+fn a_migration_under_a_wrong_old_key_writes_nothing() {
+    let db = Memory::default();
+    (0..1024).for_each(|n| set(&db, "secrets", &n.to_string(), &[u8::try_from(n % 256).unwrap()]));
+    let right = start(&db, options(1).unsealed(|_, id, row| (id != b"7").then(|| row.into())));
+    let wrong = start(&db, options(1).unsealed(|_, _, row| (row == [1]).then(|| row.into())));
+    let (before, report) = (backup(&db), ok(wrong.migrate(|_, _| None)));
+    assert_eq!((report.replaced, report.left), (0, 1024));
+    assert!(backup(&db) == before);
+
+    for replaced in [1023, 0] {
+        let report = ok(right.migrate(|_, _| None));
+        assert_eq!((report.replaced, report.left, &*report.listed[0].1), (replaced, 1, &b"7"[..]));
+    }
+}
+
+#[test]
 fn an_empty_row_is_no_evidence_for_or_against_the_old_key() {
     for (filled, is_right, starts) in [(3, true, true), (3, false, false), (0, true, true)] {
         let db = Memory::default();
