@@ -129,8 +129,9 @@ impl Keyring {
         Ok(self.add_slot(Slot::enroll(self.identity(), name, provider, within)?, true, dek)?)
     }
 
-    /// Replaces a provider's slot with one that has a new secret. The old slot opens the file until the new one is
-    /// written. If the name has no slot, nothing changes and the provider is not called.
+    /// Replaces a provider's slot with one that has a new secret, and starts a rotation of the DEK, so that the old slot
+    /// in a copy of the file opens nothing that is sealed later. The old slot opens the file until the new one is written.
+    /// If the name has no slot, nothing changes and the provider is not called.
     ///
     /// Without an operator, call this only after [`Keyring::drill`] has passed. That reports a missing slot, and a
     /// provider that cannot open the old one, which may be an impostor.
@@ -149,10 +150,10 @@ impl Keyring {
         if self.provider_blob(name).is_none() {
             return Ok(());
         }
-        self.replace_provider(name, provider, within, |_| false)
+        self.replace_provider(name, provider, within, |_| true)
     }
 
-    /// Like [`Keyring::renew_provider`], with a new DEK if `rekey` returns `true` for the new blob.
+    /// Like [`Keyring::renew_provider`], with a new DEK only if `rekey` returns `true` for the new blob.
     pub(crate) fn replace_provider(
         &self,
         name: &str,

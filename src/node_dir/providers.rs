@@ -21,7 +21,8 @@ const HUNG: usize = 16;
 pub(super) type Lend<'a> = &'a dyn Fn() -> Option<Keyring>;
 
 impl NodeDir {
-    /// Lets the provider `name` unlock this node, in place of its old slot if there is one.
+    /// Lets the provider `name` unlock this node, in place of its old slot if there is one. Replacing a slot starts a
+    /// rotation of the DEK, so that the old slot in a copy of the key file opens nothing that is sealed later.
     ///
     /// No other call or timer of a `NodeDir` adds a slot, or renews one that is dead or that a leak has exposed. **Call it only
     /// at an operator's request.** A start that always did would bring back a provider that was removed after a leak.

@@ -237,7 +237,8 @@ impl Trial {
                 Some(Err(WayError::Changed(_))) => opened.as_ref() != Some(name),
                 _ => false,
             };
-            tried.enrolled = due.then(|| keyring.renew_provider(name, provider, *within));
+            tried.enrolled =
+                due.then(|| keyring.replace_provider(name, provider, *within, |_| false));
         }
         keyring.shared().writer().renews = false;
         self.tried

@@ -52,6 +52,17 @@ fn only_enrolling_adds_a_slot_or_ends_its_exposure() {
 }
 
 #[test]
+fn an_operators_enrollment_makes_a_new_dek_and_a_renewal_does_not() {
+    let machine = Machine::empty().made();
+    let store = start(&machine.dir(), None).unwrap();
+    let active = || store.keyring().status().deks.iter().find(|it| it.active).unwrap().id;
+    let first = active();
+    assert!(machine.dir().check(store.keyring()) && active() == first);
+    machine.dir().enroll(store.keyring(), "it").unwrap();
+    assert_ne!(active(), first);
+}
+
+#[test]
 fn a_leak_between_the_drill_and_the_renewal_keeps_the_slot_exposed() {
     let machine = Machine::empty().made();
     let store = start(&machine.dir(), None).unwrap();
