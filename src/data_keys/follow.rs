@@ -16,8 +16,9 @@ impl DataKeys {
     ///
     /// Call it only inside a write transaction, where the stored keys are the truth. A replica may lag: there, reload.
     ///
-    /// If the stored keys lack DEKs that this handle has, it keeps those, only to open with. So after a restore of the keys
-    /// without the rows, run a [`Resealer`](super::Resealer) with this handle before you drop it.
+    /// If the stored keys lack DEKs that this handle has, it keeps those to open with, until a DEK is next destroyed. So
+    /// after a restore of the keys without the rows, run a [`Resealer`](super::Resealer) with this handle before you
+    /// drop it.
     ///
     /// # Examples
     ///

@@ -190,12 +190,16 @@ impl Set {
         }
     }
 
-    /// Takes over the DEKs of `before` that open, and that are missing although no later change has destroyed them.
+    /// Takes over the DEKs of `before` that a restore has removed. They go with the next destruction, whose census has
+    /// found no row under an unknown DEK. Otherwise no leak could end their use.
     pub(super) fn keep_abandoned(&mut self, before: &Self) {
-        let is_restored = !self.continues(&before.stamp);
-        let lost = before.deks.iter().filter(|held| is_restored && held.disabled == 0);
-        let deks = before.abandoned.iter().chain(lost.map(|held| &held.dek));
-        self.abandoned = deks.filter(|dek| !self.holds(dek.id())).cloned().collect();
+        let missing = before.deks.iter().filter(|held| !self.holds(held.dek.id()));
+        if self.continues(&before.stamp) && missing.clone().next().is_some() {
+            return;
+        }
+        let lost = missing.filter(|held| held.disabled == 0).map(|held| &held.dek);
+        let kept = before.abandoned.iter().filter(|dek| !self.holds(dek.id()));
+        self.abandoned = kept.chain(lost).cloned().collect();
     }
 
     fn push(&mut self, fresh: &Fresh, limit: usize) -> Result<()> {

@@ -75,6 +75,10 @@ fn a_restore_of_the_keys_alone_leaves_the_newer_rows_open_to_be_resealed() {
     };
     nodeseal::data_keys::Resealer::new("t").value(&node.keys, "r", &old, store).unwrap();
     assert_eq!(unlock(&node.stored).open("t", "r", &row).unwrap().expose(), b"newer");
+
+    let disabled = node.disable_all();
+    node.change(KeyChange::DestroyUnchecked(&disabled));
+    refused!(node.keys.open("t", "r", &old), UnknownDek(_));
 }
 
 #[test]
