@@ -151,7 +151,10 @@ impl KmsProvider {
             Some(Ok(key)) if key != sealed.key_id && self.keys.contains(&key) => {
                 (WayError::Changed("the key of the KMS plugin".to_owned()), is_late)
             }
-            Some(Err(_)) => (error, true),
+            Some(Err(_)) => match error {
+                WayError::Refused(why) => (WayError::Gone(why), true),
+                error => (error, true),
+            },
             // An outage may have ended since the first call.
             Some(Ok(_)) => {
                 return decrypt(&self.plugin, context, sealed).map_err(|_| (error, is_late));

@@ -58,6 +58,18 @@ fn a_service_that_is_reached_late_is_waited_for() {
 
 #[test]
 #[ignore = "needs python3 with venv, and PyPI"]
+fn an_outage_behind_the_plugin_is_no_refusal() {
+    for plugin in ["vault", "aws"].map(Plugin::like) {
+        let provider = KmsProvider::new(plugin.file("socket"), &[""]).waiting(Duration::ZERO);
+        let blob = provider.wrap(CONTEXT, &secret()).unwrap();
+        File::create(plugin.file("outage")).unwrap();
+        let opened = provider.unwrap(CONTEXT, &blob);
+        assert!(matches!(opened, Err(WayError::Gone(_))), "{opened:?}");
+    }
+}
+
+#[test]
+#[ignore = "needs python3 with venv, and PyPI"]
 fn an_outage_that_ends_before_the_status_is_asked_is_no_refusal() {
     let plugin = Plugin::start();
     let node = Node::enroll(&plugin.provider()).unwrap();
