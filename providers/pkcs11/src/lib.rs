@@ -43,9 +43,38 @@ pub struct Pkcs11Provider {
     label: String,
 }
 
+/// A token and its PIN, which become a provider once they have a file for a refusal. [`Pkcs11Provider::new`] has an
+/// example.
+#[derive(Debug)]
+#[must_use = "call `recording_refusal_in` to get the provider"]
+pub struct Pkcs11Builder {
+    module: PathBuf,
+    token: String,
+    pin: SecretBytes,
+    key: String,
+}
+
+impl Pkcs11Builder {
+    /// Returns the provider. It remembers a refused PIN in `file`, so that a restart loop costs the token one try. Choose
+    /// a place that outlasts a restart.
+    ///
+    /// The file is created empty, and holds nothing about the PIN. After a refusal, no provider with this file tries
+    /// any PIN until you remove it. None is tried either if the file cannot be opened for writing. A process that ends
+    /// before the token has answered records nothing.
+    ///
+    /// # Examples
+    ///
+    /// [`Pkcs11Provider::new`] has one.
+    #[must_use]
+    pub fn recording_refusal_in(self, file: impl Into<PathBuf>) -> Pkcs11Provider {
+        let token = Token::new(self.module, self.token, &self.pin, file.into());
+        Pkcs11Provider { token, label: self.key }
+    }
+}
+
 impl Pkcs11Provider {
-    /// Creates a provider that uses the newest key labeled `key` on the token labeled `token`, through the PKCS#11
-    /// library `module`. For unattended starts, add [`Pkcs11Provider::recording_refusal_in`].
+    /// Begins a provider that uses the newest key labeled `key` on the token labeled `token`, through the PKCS#11
+    /// library `module`. [`Pkcs11Builder::recording_refusal_in`] completes it.
     ///
     /// # Examples
     ///
@@ -56,25 +85,24 @@ impl Pkcs11Provider {
     /// let pin = SecretBytes::from(&b"1234"[..]);
     /// let hsm = Pkcs11Provider::new("/usr/lib/softhsm/libsofthsm2.so", "prod", pin, "nodeseal");
     /// assert!(!format!("{hsm:?}").contains("1234"));
+    /// let hsm = hsm.recording_refusal_in("/var/lib/node/pin-refused");
+    /// assert!(!format!("{hsm:?}").contains("1234"));
     /// ```
-    #[must_use]
-    pub fn new(module: impl Into<PathBuf>, token: &str, pin: SecretBytes, key: &str) -> Self {
-        Self { token: Token::new(module.into(), token, &pin), label: key.to_owned() }
-    }
-
-    /// Remembers a refused PIN in `file`, so that a restart loop costs the token one try.
     ///
-    /// The file is created empty, and holds nothing about the PIN. After a refusal, no provider with this file tries
-    /// any PIN until you remove it. None is tried either if the file cannot be opened for writing. A process that ends
-    /// before the token has answered records nothing.
+    /// Without that file, there is no provider:
     ///
-    /// # Examples
-    ///
-    /// [`Pkcs11Provider::pin_refusal`] has one.
-    #[must_use]
-    pub fn recording_refusal_in(mut self, file: impl Into<PathBuf>) -> Self {
-        self.token.record = Some(file.into());
-        self
+    /// ```compile_fail,E0599
+    /// # let pin = nodeseal::secret::SecretBytes::from(&b"1234"[..]);
+    /// nodeseal_pkcs11::Pkcs11Provider::new("module.so", "prod", pin, "nodeseal").generate_key();
+    /// ```
+    #[expect(clippy::new_ret_no_self, reason = "no provider may lack its file of refusals")]
+    pub fn new(
+        module: impl Into<PathBuf>,
+        token: &str,
+        pin: SecretBytes,
+        key: &str,
+    ) -> Pkcs11Builder {
+        Pkcs11Builder { module: module.into(), token: token.to_owned(), pin, key: key.to_owned() }
     }
 
     /// Returns the reason if the last call failed with [`WayError::Refused`] because of the PIN. It does not contact

@@ -20,7 +20,7 @@ pub enum PinRefusal {
     Expired,
     /// The token's user is locked.
     Locked,
-    /// The provider's [file](crate::Pkcs11Provider::recording_refusal_in) records an earlier refusal.
+    /// The provider's [file](crate::Pkcs11Builder::recording_refusal_in) records an earlier refusal.
     Recorded,
     /// The token reports that one more wrong PIN would lock it.
     LastTry,

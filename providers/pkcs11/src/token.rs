@@ -23,19 +23,13 @@ pub(crate) struct Token {
     pin: Mutex<Result<RawAuthPin, PinRefusal>>,
     /// The reason why the last call did not log in. It has its own lock, because a call that hangs holds `pin`.
     pub(crate) refusal: Mutex<Option<PinRefusal>>,
-    pub(crate) record: Option<PathBuf>,
+    record: PathBuf,
 }
 
 impl Token {
-    pub(crate) fn new(module: PathBuf, label: &str, pin: &SecretBytes) -> Self {
+    pub(crate) fn new(module: PathBuf, label: String, pin: &SecretBytes, record: PathBuf) -> Self {
         let pin = RawAuthPin::new(Box::new(pin.expose().to_vec()));
-        Self {
-            module,
-            label: label.to_owned(),
-            pin: Mutex::new(Ok(pin)),
-            refusal: Mutex::default(),
-            record: None,
-        }
+        Self { module, label, pin: Mutex::new(Ok(pin)), refusal: Mutex::default(), record }
     }
 
     /// Opens a session in which the user is logged in.
@@ -48,11 +42,8 @@ impl Token {
         // Locked until the token has answered: a wrong PIN is tried once, not once by each thread.
         let mut pin = lock(&self.pin);
         let known = pin.as_ref().map_err(|refusal| self.refused(*refusal))?;
-        let record = self
-            .record
-            .as_deref()
-            .map(|path| Record::open(path)?.ok_or_else(|| self.refused(PinRefusal::Recorded)));
-        let record = record.transpose()?;
+        let record =
+            Record::open(&self.record)?.ok_or_else(|| self.refused(PinRefusal::Recorded))?;
         *lock(&self.refusal) = None;
         let module = module::load(&self.module)?;
         let (slot, token) = self.slot(&module)?;
@@ -69,8 +60,7 @@ impl Token {
                 *pin = Err(refusal);
                 let refused = self.refused(refusal);
                 // A locked token has not looked at the PIN, which may be right.
-                let record = record.filter(|_| refusal != PinRefusal::Locked);
-                Err(match record.map(|record| record.refuse()) {
+                Err(match (refusal != PinRefusal::Locked).then(|| record.refuse()) {
                     Some(Err(error)) => {
                         WayError::Refused(format!("{refusal}; not recorded: {error}"))
                     }
@@ -83,9 +73,9 @@ impl Token {
 
     fn refused(&self, refusal: PinRefusal) -> WayError {
         *lock(&self.refusal) = Some(refusal);
-        WayError::Refused(match (&self.record, refusal) {
-            (None, _) | (_, PinRefusal::Locked | PinRefusal::LastTry) => refusal.to_string(),
-            (Some(path), _) => format!("{refusal}, then remove {}", path.display()),
+        WayError::Refused(match refusal {
+            PinRefusal::Locked | PinRefusal::LastTry => refusal.to_string(),
+            _ => format!("{refusal}, then remove {}", self.record.display()),
         })
     }
 

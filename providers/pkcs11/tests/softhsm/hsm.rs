@@ -70,7 +70,13 @@ impl Hsm {
 
     /// Returns a handle for the key `nodeseal` on a token.
     pub(crate) fn on(&self, token: &str, pin: &str) -> Pkcs11Provider {
+        self.recording_in(token, pin, &format!("refused-{token}-{pin}"))
+    }
+
+    /// Like `on`, with this name for the file of a refusal.
+    pub(crate) fn recording_in(&self, token: &str, pin: &str, file: &str) -> Pkcs11Provider {
         Pkcs11Provider::new(MODULE, token, SecretBytes::from(pin.as_bytes()), "nodeseal")
+            .recording_refusal_in(self.tokens().with_file_name(file))
     }
 
     pub(crate) fn provider(&self) -> Arc<dyn Provider> {

@@ -309,7 +309,9 @@ fn tokens_and_keys_must_be_the_ones_that_are_meant() {
 
 #[test]
 fn a_missing_module_is_gone() {
-    let provider = Pkcs11Provider::new("/no/module.so", "t", SecretBytes::from(&b"1234"[..]), "k");
+    let dir = tempfile::tempdir().unwrap();
+    let provider = Pkcs11Provider::new("/no/module.so", "t", SecretBytes::from(&b"1234"[..]), "k")
+        .recording_refusal_in(dir.path().join("refused"));
     assert!(matches!(provider.generate_key(), Err(WayError::Gone(_))));
     assert!(!provider.is_stale(&[]));
     assert!(!format!("{provider:?}").contains("1234"));

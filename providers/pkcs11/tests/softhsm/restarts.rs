@@ -15,7 +15,7 @@ fn a_restart_loop_costs_one_try_and_other_nodes_keep_working() {
         let (module, slot) = other_user("t");
         // Returns the refusal, and whether the token has seen a wrong PIN since the last right one.
         let start = |node, pin| {
-            let provider = hsm.on("t", pin).recording_refusal_in(file(node));
+            let provider = hsm.recording_in("t", pin, node);
             let (done, token) = (provider.generate_key(), module.get_token_info(slot).unwrap());
             assert_eq!(provider.pin_refusal().is_some(), matches!(done, Err(WayError::Refused(_))));
             assert_eq!(provider.pin_refusal().is_none(), done.is_ok());
@@ -41,7 +41,7 @@ fn a_restart_loop_costs_one_try_and_other_nodes_keep_working() {
 #[ignore = "needs SoftHSM"]
 fn no_pin_is_tried_whose_refusal_could_not_be_recorded() {
     with_softhsm("restarts::no_pin_is_tried_whose_refusal_could_not_be_recorded", |hsm| {
-        let provider = hsm.on("t", "4321").recording_refusal_in(hsm.tokens().join("no/file"));
+        let provider = hsm.recording_in("t", "4321", "no/file");
         assert!(matches!(provider.generate_key(), Err(WayError::Refused(_))));
         let (module, slot) = other_user("t");
         assert!(!module.get_token_info(slot).unwrap().user_pin_count_low());
