@@ -113,12 +113,22 @@ pub(crate) fn ask(dir: &Path, name: &str, retry_pin: bool) -> Result<Linked, Way
     try_on(dir, &linked).map(|()| linked)
 }
 
-/// Returns `true` if the device says in time that its slot is under a previous key.
+/// Returns `true` if the device says in time that its slot is under a previous key, and a new slot would not be.
 pub(crate) fn is_stale(dir: &Path, Linked { name, provider, timeout }: Linked) -> bool {
-    let Ok((_, blob)) = question(dir, &name, timeout) else { return false };
+    let Ok((context, blob)) = question(dir, &name, timeout) else { return false };
     let (sender, answer) = channel();
-    let asked = thread::Builder::new().spawn(move || sender.send(provider.is_stale(&blob)));
-    asked.is_ok() && answer.recv_timeout(timeout) == Ok(true)
+    let ask = move || {
+        let is_stale = provider.is_stale(&blob);
+        sender.send(is_stale)?;
+        if !is_stale {
+            return Ok(());
+        }
+        let fresh = provider.wrap(&context, &SecretKey::init(|_| ()));
+        sender.send(fresh.is_ok_and(|fresh| provider.is_stale(&fresh)))
+    };
+    thread::Builder::new().spawn(ask).is_ok()
+        && answer.recv_timeout(timeout) == Ok(true)
+        && answer.recv_timeout(timeout) != Ok(true)
 }
 
 fn question(dir: &Path, name: &str, timeout: Duration) -> Result<Question, WayError> {

@@ -31,20 +31,24 @@ fn a_service_must_decrypt_before_it_is_added_and_its_rotation_is_followed() {
     place.ok(&format!("{add} {KEY}"));
 
     let (old, new) = ("11".repeat(16), "22".repeat(16));
-    let warns = || {
+    let tested = || {
         let tested = place.nodeseal("unlock-method test").output().unwrap();
-        assert_eq!((tested.status.code(), &*tested.stdout), (Some(0), &b"a\n"[..]));
-        String::from_utf8_lossy(&tested.stderr).contains("stale")
+        assert_eq!(tested.status.success(), tested.stdout == b"a\n");
+        tested.status.code().unwrap()
     };
-    assert!(!warns());
+    assert_eq!(tested(), 0);
     place.write("a/keys", &format!("{old}\n{new}\n"));
     // A change with the unlock key does not ask the service.
     place.ok(&format!("node add w0 {KEY}"));
-    assert!(warns());
+    assert_eq!(tested(), 3);
     place.ok("payload-key rotate");
-    assert!(!warns());
+    assert_eq!(tested(), 0);
     place.write("a/keys", &format!("-\n{new}\n"));
     place.ok("node ls");
+
+    // As with an alias of AWS, a new slot would be stale too.
+    place.write("a/fault", "Status key_id alias/nodes");
+    assert_eq!(tested(), 0);
 }
 
 #[test]

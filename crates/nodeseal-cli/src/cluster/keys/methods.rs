@@ -154,10 +154,10 @@ fn test(names: Vec<String>, retry_pin: bool, data: &Data) -> Result<ExitCode> {
         if name != PASSPHRASE {
             let device = link::ask(&files.keys, name, retry_pin).map_err(|it| it.to_string())?;
             if link::is_stale(&files.keys, device) {
-                tell!(
-                    "warning: the unlock method {name} is stale: before the device's previous key \
-                     is retired, let it unlock a change such as `payload-key rotate`, or remove it \
-                     and add it again"
+                return Err(
+                    "stale, so keep the device's previous key: let the method unlock a change \
+                            such as `payload-key rotate`, or remove it and add it again"
+                        .to_owned(),
                 );
             }
             return Ok(());
