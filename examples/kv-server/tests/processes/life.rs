@@ -240,6 +240,7 @@ fn a_node_runs_with_a_closed_or_a_full_standard_error() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a test's own files")]
 fn a_rotated_audit_file_is_reported_and_its_restart_leaves_nothing_pending() {
     use nodeseal::{Identity, Keyring, Store, UnlockKey, store::Options};
 

@@ -114,6 +114,7 @@ fn behind_an_engine_the_key_file_follows_a_leak_that_could_not_be_applied() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a test's own files")]
 fn an_audit_file_that_is_rotated_under_a_replica_is_a_duty() {
     for name in ["audit.log", "audit.log.end"] {
         let dir = tempfile::tempdir().unwrap();

@@ -160,6 +160,7 @@ fn no_key_is_saved_inside_the_directory_that_it_protects() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a test's own files")]
 fn a_key_that_is_inside_the_directory_already_still_opens_it() {
     let place = Place::locked();
     fs::rename(place.path("key"), place.path("data/keys/new.key")).unwrap();
