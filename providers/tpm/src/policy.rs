@@ -1,6 +1,7 @@
 //! The measurements that a secret is bound to.
 
 use tss_esapi::Context;
+use tss_esapi::abstraction::pcr::read_all;
 use tss_esapi::attributes::SessionAttributesBuilder;
 use tss_esapi::constants::{CapabilityType, SessionType};
 use tss_esapi::interface_types::algorithm::HashingAlgorithm;
@@ -21,6 +22,8 @@ const NO_SUCH_PCR: &str = "there is no such PCR: their numbers are 0 to 23";
 const NO_PCR: &str = "no PCR is selected: the secret would not be bound to any software";
 const NO_BANK: &str =
     "the TPM has no SHA-256 bank with these PCRs: allocate it with tpm2_pcrallocate, and reboot";
+const NOT_MEASURED: &str = "the selected PCRs hold no measurement, so the secret would not be bound to any \
+                            software: select one that tpm2_pcrread shows as neither all zeros nor all ones";
 
 /// The measurements under which the TPM releases a secret.
 ///
@@ -28,8 +31,6 @@ const NO_BANK: &str =
 ///
 /// # Security
 ///
-/// - A PCR that `tpm2_pcrread` shows as all zeros or all ones holds no measurement, and does not bind the secret to any
-///   software.
 /// - Select at least one PCR that the firmware measures, such as 4 or 7. The firmware leaves PCRs 8 to 15 at zero, and
 ///   16 and 23 can be reset, so any software that boots can give those the expected values. PCR 7 excludes only
 ///   software that is signed with other Secure Boot keys.
@@ -40,7 +41,8 @@ const NO_BANK: &str =
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Policy {
-    /// The values that these PCRs have when the slot is enrolled.
+    /// The values that these PCRs have when the slot is enrolled. Enrolling is refused if each is all zeros or all ones,
+    /// and so holds no measurement.
     Measured(Vec<u8>),
     /// Any PCR values signed by a key. Sign an update's values before installing it, and the slot needs no change.
     ///
@@ -72,6 +74,11 @@ impl Policy {
         let (banks, _) = tpm.context.get_capability(CapabilityType::AssignedPcr, 0, 16)?;
         let CapabilityData::AssignedPcr(mut banks) = banks else { return Err(Fault::ODD_ANSWER) };
         banks.subtract(&selection(pcrs)?).map_err(|_| Fault::refused(NO_BANK))?;
+        let values = read_all(&mut tpm.context, selection(pcrs)?)?;
+        let bank = values.pcr_bank(HashingAlgorithm::Sha256).ok_or(Fault::ODD_ANSWER)?;
+        if bank.into_iter().all(|(_, it)| it.value() == [0; 32] || it.value() == [0xff; 32]) {
+            return Err(Fault::refused(NOT_MEASURED));
+        }
         // Do not use a trial session: the TPM need not use the current values in one.
         let session = tpm.session(SessionType::Policy, SessionAttributesBuilder::new())?;
         measured(&mut tpm.context, session.try_into()?, pcrs)

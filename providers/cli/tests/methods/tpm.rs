@@ -20,6 +20,8 @@ fn with_tpm(place: &Place) -> (Server, u16) {
     };
     // Another program may have one of the ports.
     let (server, port) = (0..20).find_map(start).unwrap();
+    assert_eq!(place.code(&add(port)), 1, "nothing is measured yet");
+    boot_other_software(port);
     place.ok(&add(port));
     (server, port)
 }

@@ -35,9 +35,11 @@ pub(crate) struct Device {
 }
 
 impl Device {
-    /// Starts a new TPM.
+    /// Starts a new TPM, whose firmware is measured.
     pub(crate) fn start() -> Self {
-        Self::with_state(tempfile::tempdir().unwrap())
+        let device = Self::with_state(tempfile::tempdir().unwrap());
+        device.extend(PcrHandle::Pcr4, "firmware");
+        device
     }
 
     /// Starts the TPM whose state is in this directory.
@@ -63,9 +65,10 @@ impl Device {
         self.process.wait().unwrap();
     }
 
-    /// Starts it again after a stop, with the same seeds and counters, and PCRs that are reset.
+    /// Starts it again after a stop, with the same seeds and counters, and only the firmware in its PCRs.
     pub(crate) fn restart(&mut self) {
         self.process = run(self.state.path(), self.port).unwrap();
+        self.extend(PcrHandle::Pcr4, "firmware");
     }
 
     pub(crate) fn signal(&self, signal: &str) {
@@ -75,10 +78,14 @@ impl Device {
 
     /// Extends PCR 11, as a boot does with the software that it starts.
     pub(crate) fn measure(&self, software: &str) {
+        self.extend(PcrHandle::Pcr11, software);
+    }
+
+    fn extend(&self, pcr: PcrHandle, software: &str) {
         let mut digests = DigestValues::new();
         let digest = Sha256::digest(software).as_slice().try_into().unwrap();
         digests.set(HashingAlgorithm::Sha256, digest);
-        self.connect().pcr_extend(PcrHandle::Pcr11, digests).unwrap();
+        self.connect().pcr_extend(pcr, digests).unwrap();
     }
 
     /// Sends a command as it is, and returns the answer.

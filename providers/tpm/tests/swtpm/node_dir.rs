@@ -13,7 +13,7 @@ use crate::bus::{Bus, NV_INCREMENT};
 use crate::device::Device;
 
 fn made(tcti: &str) -> Directory {
-    Directory::made(Arc::new(TpmProvider::new(tcti, Policy::Measured(vec![11]))))
+    Directory::made(Arc::new(TpmProvider::new(tcti, Policy::Measured(vec![4, 11]))))
 }
 
 #[test]

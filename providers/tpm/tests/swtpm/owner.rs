@@ -39,7 +39,7 @@ fn set_password(device: &Device, old: &[u8], new: &[u8]) {
 }
 
 fn provider(device: &Device) -> Arc<dyn Provider> {
-    Arc::new(TpmProvider::new(&device.tcti(), Policy::Measured(vec![11])))
+    Arc::new(TpmProvider::new(&device.tcti(), Policy::Measured(vec![4, 11])))
 }
 
 fn opens(node: &Node, device: &Device) -> Result<(), WayError> {

@@ -27,8 +27,8 @@ fn secret() -> SecretKey {
 fn a_second_handle_opens_what_the_first_enrolled() {
     let device = Device::start();
     device.measure("kernel 1");
-    let node = Node::enroll(&provider(&device.tcti(), &[7, 11])).unwrap();
-    let tried = node.open(&provider(&device.tcti(), &[7, 11]), PATIENCE);
+    let node = Node::enroll(&provider(&device.tcti(), &[4, 11])).unwrap();
+    let tried = node.open(&provider(&device.tcti(), &[4, 11]), PATIENCE);
     assert!(matches!(tried.opened, Some(Ok(()))), "{tried:?}");
     assert!(tried.enrolled.is_none(), "{tried:?}");
 }
@@ -37,12 +37,12 @@ fn a_second_handle_opens_what_the_first_enrolled() {
 #[ignore = "needs swtpm"]
 fn another_measurement_is_enrolled_again() {
     let device = Device::start();
-    let tpm = provider(&device.tcti(), &[7, 11]);
+    let tpm = provider(&device.tcti(), &[4, 11]);
     let node = Node::enroll(&tpm).unwrap();
     device.measure("kernel 2");
     let tried = node.open(&tpm, PATIENCE);
     let Some(Err(error @ WayError::Changed(_))) = &tried.opened else { panic!("{tried:?}") };
-    assert!(error.to_string().contains("[7, 11]"), "{error}");
+    assert!(error.to_string().contains("[4, 11]"), "{error}");
     assert!(matches!(tried.enrolled, Some(Ok(()))), "{tried:?}");
     let tried = node.open(&tpm, PATIENCE);
     assert!(matches!(tried.opened, Some(Ok(()))), "{tried:?}");
@@ -52,12 +52,26 @@ fn another_measurement_is_enrolled_again() {
 #[ignore = "needs swtpm"]
 fn other_pcrs_are_enrolled_again_without_another_way() {
     let device = Device::start();
-    let node = Node::enroll(&provider(&device.tcti(), &[7])).unwrap();
-    let tried = node.open(&provider(&device.tcti(), &[11]), PATIENCE);
+    let node = Node::enroll(&provider(&device.tcti(), &[4])).unwrap();
+    let tried = node.open(&provider(&device.tcti(), &[4, 11]), PATIENCE);
     assert!(matches!((&tried.opened, &tried.enrolled), (Some(Ok(())), Some(Ok(())))), "{tried:?}");
     device.measure("kernel 2");
-    let tried = node.open(&provider(&device.tcti(), &[11]), PATIENCE);
+    let tried = node.open(&provider(&device.tcti(), &[4, 11]), PATIENCE);
     assert!(matches!(tried.opened, Some(Err(WayError::Changed(_)))), "{tried:?}");
+}
+
+#[test]
+#[ignore = "needs swtpm"]
+fn registers_without_a_measurement_bind_no_secret() {
+    let device = Device::start();
+    let wrap = |pcrs: &[u8]| provider(&device.tcti(), pcrs).wrap(b"slot", &secret());
+    // Register 17 is all ones. The TPM reads at most eight at a time.
+    let blank = Vec::from_iter(12..24);
+    for pcrs in [&[16][..], &[17], &[16, 17], &blank] {
+        assert!(matches!(wrap(pcrs), Err(WayError::Refused(_))), "{pcrs:?}");
+    }
+    device.measure("kernel 1");
+    wrap(&[0, 1, 2, 3, 5, 6, 7, 8, 9, 11]).unwrap();
 }
 
 #[test]
@@ -66,7 +80,7 @@ fn a_secret_is_bound_to_every_pcr_that_was_chosen() {
     let mut device = Device::start();
     let wrap = |pcrs: &[u8]| provider(&device.tcti(), pcrs).wrap(b"slot", &secret());
     assert!(matches!(wrap(&[]), Err(WayError::Refused(_))));
-    wrap(&[7, 11, 23]).unwrap();
+    wrap(&[4, 11, 23]).unwrap();
 
     // TPM2_PCR_Allocate by the platform, with an empty password: all SHA-1 PCRs, and none of SHA-256.
     let mut allocate = vec![0x80, 2, 0, 0, 0, 43, 0, 0, 1, 0x2b, 0x40, 0, 0, 0x0c];
@@ -75,7 +89,7 @@ fn a_secret_is_bound_to_every_pcr_that_was_chosen() {
     assert_eq!(device.command(&allocate)[6..10], [0; 4]);
     device.stop();
     device.restart();
-    let refused = provider(&device.tcti(), &[7]).wrap(b"slot", &secret());
+    let refused = provider(&device.tcti(), &[4]).wrap(b"slot", &secret());
     assert!(matches!(&refused, Err(WayError::Refused(why)) if why.contains("SHA-256")));
 }
 
@@ -83,7 +97,7 @@ fn a_secret_is_bound_to_every_pcr_that_was_chosen() {
 #[ignore = "needs swtpm"]
 fn a_tpm_that_is_gone_is_said_to_be_and_opens_when_it_is_back() {
     let mut device = Device::start();
-    let tpm = provider(&device.tcti(), &[7]);
+    let tpm = provider(&device.tcti(), &[4]);
     let node = Node::enroll(&tpm).unwrap();
     device.stop();
     let tried = node.open(&tpm, PATIENCE);
@@ -97,7 +111,7 @@ fn a_tpm_that_is_gone_is_said_to_be_and_opens_when_it_is_back() {
 #[ignore = "needs swtpm"]
 fn a_tpm_that_hangs_is_not_waited_for() {
     let device = Device::start();
-    let tpm = provider(&device.tcti(), &[7]);
+    let tpm = provider(&device.tcti(), &[4]);
     let node = Node::enroll(&tpm).unwrap();
     device.signal("-STOP");
     let begun = Instant::now();
@@ -113,8 +127,8 @@ fn a_tpm_that_hangs_is_not_waited_for() {
 #[ignore = "needs swtpm"]
 fn another_tpm_does_not_open_it() {
     let (device, other) = (Device::start(), Device::start());
-    let node = Node::enroll(&provider(&device.tcti(), &[7])).unwrap();
-    let tried = node.open(&provider(&other.tcti(), &[7]), PATIENCE);
+    let node = Node::enroll(&provider(&device.tcti(), &[4])).unwrap();
+    let tried = node.open(&provider(&other.tcti(), &[4]), PATIENCE);
     assert!(matches!(tried.opened, Some(Err(WayError::Wrong))), "{tried:?}");
     assert!(tried.enrolled.is_none(), "{tried:?}");
 }
@@ -123,7 +137,7 @@ fn another_tpm_does_not_open_it() {
 #[ignore = "needs swtpm"]
 fn a_tpm_that_was_cleared_is_another_one() {
     let device = Device::start();
-    let tpm = provider(&device.tcti(), &[7]);
+    let tpm = provider(&device.tcti(), &[4]);
     let node = Node::enroll(&tpm).unwrap();
     device.connect().clear(AuthHandle::Platform).unwrap();
     let tried = node.open(&tpm, PATIENCE);
@@ -136,7 +150,7 @@ fn a_password_of_the_owner_is_named_as_the_reason() {
     let device = Device::start();
     let password = b"password".to_vec().try_into().unwrap();
     device.connect().hierarchy_change_auth(AuthHandle::Owner, password).unwrap();
-    let refused = provider(&device.tcti(), &[7]).wrap(b"slot", &secret());
+    let refused = provider(&device.tcti(), &[4]).wrap(b"slot", &secret());
     let Err(error @ WayError::Refused(_)) = refused else { panic!("{refused:?}") };
     assert!(error.to_string().contains("password"), "{error}");
 }
@@ -145,7 +159,7 @@ fn a_password_of_the_owner_is_named_as_the_reason() {
 #[ignore = "needs swtpm"]
 fn a_blob_opens_whole_and_in_its_own_slot_alone() {
     let device = Device::start();
-    let tpm = provider(&device.tcti(), &[7]);
+    let tpm = provider(&device.tcti(), &[4]);
     let blob = tpm.wrap(b"slot 1", &secret()).unwrap();
     assert!(blob.len() < 512, "{}", blob.len());
     assert!(tpm.unwrap(b"slot 1", &blob).unwrap().ct_eq(&secret()));
@@ -168,7 +182,7 @@ fn a_blob_opens_whole_and_in_its_own_slot_alone() {
 #[ignore = "needs swtpm"]
 fn several_threads_use_it_at_once() {
     let device = Device::start();
-    let tpm = provider(&device.tcti(), &[7]);
+    let tpm = provider(&device.tcti(), &[4]);
     scope(|threads| {
         for thread in 0..6_u8 {
             let tpm = &tpm;
@@ -188,7 +202,7 @@ fn several_threads_use_it_at_once() {
 fn the_bus_does_not_carry_the_secret() {
     let device = Device::start();
     let bus = Bus::new(&device, |_, command, tpm| tpm(command));
-    let tpm = provider(&bus.tcti(), &[7]);
+    let tpm = provider(&bus.tcti(), &[4]);
     let blob = tpm.wrap(b"slot", &secret()).unwrap();
     assert!(tpm.unwrap(b"slot", &blob).unwrap().ct_eq(&secret()));
     assert!(bus.has_read(&UNSEAL));
@@ -212,7 +226,7 @@ fn an_answer_that_was_altered_on_the_bus_is_refused() {
         }
         answer
     });
-    let tpm = provider(&bus.tcti(), &[7]);
+    let tpm = provider(&bus.tcti(), &[4]);
     let blob = tpm.wrap(b"slot", &secret()).unwrap();
     assert!(tpm.unwrap(b"slot", &blob).is_err());
 }
@@ -235,7 +249,7 @@ fn a_measurement_by_another_program_does_not_disturb() {
         }
         tpm(command)
     });
-    let tpm = provider(&bus.tcti(), &[7]);
+    let tpm = provider(&bus.tcti(), &[4]);
     let blob = tpm.wrap(b"slot", &secret()).unwrap();
     assert!(tpm.unwrap(b"slot", &blob).unwrap().ct_eq(&secret()));
 }
