@@ -117,6 +117,7 @@ fn each_place_reports_its_own_copy() {
     let mut snapshot = Vec::new();
     node.keys.seal_stream("state@b", &mut snapshot, |_| Ok(())).unwrap();
     let old = node.disable_all();
+    let newer = node.keys.seal_entry("log@b", 2, b"entry").unwrap();
     let mut destroy_after = |log: &[&[u8]], snapshots: &[&[u8]]| {
         let mut census = node.census(&[("log@a", &[])]);
         let mut of_b = unlock(&node.stored).census(&node.stored).unwrap();
@@ -129,7 +130,7 @@ fn each_place_reports_its_own_copy() {
     };
     refused!(destroy_after(&[&entry], &[]), DataKeys(InUse { name, .. }) if name == "log@b");
     refused!(destroy_after(&[], &[&snapshot]), DataKeys(InUse { name, .. }) if name == "state@b");
-    destroy_after(&[], &[]).unwrap();
+    destroy_after(&[&newer], &[]).unwrap();
 }
 
 #[test]

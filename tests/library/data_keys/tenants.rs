@@ -80,7 +80,8 @@ fn a_tenant_with_one_dek_stays_within_200_bytes() {
         scan(&mut census, "t", &[&sealed]);
         refused!(acme.change(KeyChange::Destroy(&old, &census)), DataKeys(InUse { .. }));
         let mut census = acme.keys.census(&acme.row).unwrap();
-        ["tenants", "t"].iter().for_each(|name| scan(&mut census, name, &[&of_parent]));
+        let newer = acme.keys.seal("t", "r", b"v").unwrap();
+        ["tenants", "t"].iter().for_each(|name| scan(&mut census, name, &[&of_parent, &newer]));
         acme.change(KeyChange::Destroy(&old, &census)).unwrap();
     }
 }

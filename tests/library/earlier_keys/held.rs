@@ -270,7 +270,7 @@ fn a_backup_does_not_have_them() {
 }
 
 #[test]
-fn removing_a_provider_exposes_them_and_renewing_it_does_not() {
+fn removing_or_replacing_a_provider_exposes_them() {
     struct Plain;
     impl Provider for Plain {
         fn wrap(&self, _: &[u8], secret: &SecretKey) -> Result<Vec<u8>, WayError> {
@@ -282,15 +282,20 @@ fn removing_a_provider_exposes_them_and_renewing_it_does_not() {
         }
     }
 
-    let (_temp, dir) = case("locked");
-    let keyring = with(&key(1)).run(&dir, &me()).unwrap();
-    let (provider, within): (Arc<dyn Provider>, _) = (Arc::new(Plain), Duration::from_secs(60));
-    keyring.add_provider("tpm", &provider, within).unwrap();
-    keyring.renew_provider("tpm", &provider, within).unwrap();
-    assert!(keyring.status().exposed().is_empty());
-    keyring.remove_slots(|slot| slot.kind == SlotKind::Provider).unwrap();
-    sweep(&keyring);
-    assert_eq!(keyring.status().exposed(), [Exposed::EarlierDeks]);
+    for removes in [false, true] {
+        let (_temp, dir) = case("locked");
+        let keyring = with(&key(1)).run(&dir, &me()).unwrap();
+        let (provider, within): (Arc<dyn Provider>, _) = (Arc::new(Plain), Duration::from_secs(60));
+        keyring.add_provider("tpm", &provider, within).unwrap();
+        assert!(keyring.status().exposed().is_empty());
+        if removes {
+            keyring.remove_slots(|slot| slot.kind == SlotKind::Provider).unwrap();
+        } else {
+            keyring.renew_provider("tpm", &provider, within).unwrap();
+        }
+        sweep(&keyring);
+        assert_eq!(keyring.status().exposed(), [Exposed::EarlierDeks]);
+    }
 }
 
 #[test]

@@ -119,6 +119,7 @@ fn sealed_rows_move_to_their_tenant_and_are_erased_with_it() {
 fn a_move_lists_each_row_that_an_erasure_would_miss() {
     let (db, keys) = filled();
     ok(keys.create_tenant("other"));
+    db.rows().remove(&at("secrets", "acme/0"));
     ok(keys.tenant("other").put("secrets", "acme/0", b""));
     set(&db, "secrets", "acme/1", b"plaintext");
     set(&db, "secrets", "acme/2", &row(&db, "secrets", "0"));

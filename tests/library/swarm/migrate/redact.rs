@@ -165,7 +165,9 @@ fn no_payload_and_no_key_is_in_a_redacted_copy_and_all_else_is() {
         assert_eq!(copy.objects.members, original.objects.members);
         for (id, secret) in &original.objects.secrets {
             let other = &copy.objects.secrets[id];
-            assert_eq!(other.facts, secret.facts);
+            let mut facts = secret.facts.clone();
+            facts.labels.values_mut().for_each(String::clear);
+            assert_eq!(other.facts, facts);
             assert_eq!(other.payload.len(), secret.payload.len());
             assert!(other.payload.expose().iter().all(|byte| *byte == 0));
         }
