@@ -197,7 +197,10 @@ impl fmt::Display for Misuse {
             ),
             Self::ReadOnly => f.write_str("the key file was written by a later version"),
             Self::Grant(text) | Self::OutOfBounds(text) | Self::State(text) => f.write_str(text),
-            Self::InFlight => f.write_str("sealed data is not yet acknowledged as durable"),
+            Self::InFlight => f.write_str(
+                "sealed data is not yet acknowledged as durable: try again later; a guard that is \
+                 dropped without durable or abandon keeps its DEK for ten minutes",
+            ),
             Self::ExposedStream => f.write_str(
                 "the DEK of the stream's header was exposed, and its content key with it: copy the \
                  stream with Streams::rewrite",

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, TryLockError, Weak};
+use std::time::Instant;
 
 use super::striped::Striped;
 use crate::error::Error;
@@ -13,6 +14,8 @@ use crate::secret::{KEY_LEN, SecretKey};
 const LEASE: u64 = 1 << 10;
 /// The extra uses that a process may take on a full disk without recording them: enough to free space.
 pub(super) const OVERDRAFT: u64 = 1 << 12;
+/// The time for which a guard that is dropped keeps its DEK, in seconds.
+const LINGER: u64 = 600;
 
 /// A DEK in use.
 pub(crate) struct LiveDek {
@@ -24,6 +27,9 @@ pub(crate) struct LiveDek {
     threads: Striped<Thread>,
     /// The keys that seal, derived once; they go when the DEK goes.
     derived: RwLock<Derived>,
+    loaded: Instant,
+    /// The seconds after `loaded` until which guards that were dropped keep it.
+    kept_until: AtomicU64,
 }
 
 /// State that a thread changes with every use.
@@ -56,6 +62,8 @@ impl LiveDek {
             reserved: AtomicU64::new(used),
             threads: Striped::new(Thread::default),
             derived: RwLock::default(),
+            loaded: Instant::now(),
+            kept_until: AtomicU64::new(0),
         }
     }
 
@@ -107,6 +115,23 @@ impl LiveDek {
             *known = Some(of);
         }
         call(key.expose())
+    }
+
+    /// Keeps this DEK for a guard that is being dropped. The drop of its pin publishes that.
+    pub(crate) fn linger(&self) {
+        self.kept_until.fetch_max(self.loaded.elapsed().as_secs() + LINGER + 1, Ordering::Relaxed);
+    }
+
+    /// Returns `true` while a guard that was dropped keeps this DEK.
+    pub(super) fn lingers(&self) -> bool {
+        self.loaded.elapsed().as_secs() < self.kept_until.load(Ordering::Relaxed)
+    }
+
+    /// Acts as if so many seconds had passed.
+    #[cfg(test)]
+    pub(crate) fn age(&self, seconds: u64) {
+        let left = self.kept_until.load(Ordering::Relaxed).saturating_sub(seconds);
+        self.kept_until.store(left, Ordering::Relaxed);
     }
 
     /// Returns how often it has sealed, or may have.

@@ -61,7 +61,7 @@ impl Cells {
             return Err(Error::too_large("a vote", vote_len, MAX_VOTE));
         }
         // Read the epoch after acquiring the DEK, which may write the key file.
-        let in_flight = self.acquire()?;
+        let pin = self.acquire()?;
         let mut plain = SecretBytes::with_capacity(128 + vote_len);
         plain.extend_from_slice(&[FORMAT]);
         let ids = [state.last, state.committed, state.purged];
@@ -78,7 +78,7 @@ impl Cells {
         }
         plain.extend_from_slice(extra);
         plain.extend_from_slice(&state.vote);
-        self.seal_under(in_flight, TABLE, &[], plain.expose())
+        self.seal_under(pin, TABLE, &[], plain.expose())
     }
 
     /// Opens the state cell of the keyspace's log.

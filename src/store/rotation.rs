@@ -13,7 +13,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::Store;
-use crate::error::{Error, Result};
+use crate::error::{Error, Misuse, Result};
 use crate::fs;
 use crate::keyring::Sweep;
 
@@ -234,11 +234,8 @@ impl Rotation {
     /// Fails like [`Rotation::step`], and in these cases. Call it again to continue.
     ///
     /// - [`Misuse::InFlight`] if a guard is still held ten seconds after the scan, unless another store's rotation is
-    ///   amid a file.
+    ///   amid a file. It fails at once, with this store re-sealed, while a guard that was only dropped keeps a retiring DEK.
     /// - [`Misuse::NotShown`] if another store keeps the DEK, and is closed, read-only, poisoned, or idle and not shown.
-    ///
-    /// [`Misuse::InFlight`]: crate::Misuse::InFlight
-    /// [`Misuse::NotShown`]: crate::Misuse::NotShown
     pub fn run(
         &mut self,
         mut progress: impl FnMut(RotationStep) -> ControlFlow<()>,
@@ -257,6 +254,9 @@ impl Rotation {
                 RotationStep::Resealed { .. }
                 | RotationStep::Rewritten { .. }
                 | RotationStep::Counted => self.pace(begun),
+                RotationStep::Waiting if self.store.inner.keyring.shared().has_lingering() => {
+                    return Err(Misuse::InFlight.into());
+                }
                 RotationStep::Waiting => {
                     let others = Others::of(&self.store.inner);
                     match self.patience.next(&others, self.also.is_some())? {

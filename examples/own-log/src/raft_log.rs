@@ -7,7 +7,7 @@ mod rotation;
 use std::io::{Cursor, Read, Write};
 
 use nodeseal::keyring::Keyspace;
-use nodeseal::seal::{Era, LogId, LogState, StreamReader};
+use nodeseal::seal::{Era, LogId, LogState, SealedBatch, StreamId, StreamReader};
 use nodeseal::secret::SecretBytes;
 use nodeseal::{Error, Keyring};
 use redb::{Database, ReadableDatabase, ReadableTableMetadata, TableDefinition, WriteTransaction};
@@ -83,12 +83,24 @@ impl RaftLog {
 
     /// Appends entries that continue the log.
     pub(crate) fn append(&mut self, entries: &[(LogId, &[u8])]) -> Result<()> {
-        let (log, mut last) = (self.keyspace.log(), self.state.last);
-        let mut batch = log.batch(last);
+        let log = self.keyspace.log();
+        let mut batch = log.batch(self.state.last);
         for (id, entry) in entries {
             batch.push(*id, |out| out.extend_from_slice(entry))?;
         }
-        let (sealed, tx) = (batch.seal()?, self.begin()?);
+        let sealed = batch.seal()?;
+        let stored = self.store_records(&sealed);
+        // Only now may a sweep drop their DEK.
+        if stored.is_ok() {
+            sealed.durable()
+        } else {
+            sealed.abandon()
+        }
+        stored
+    }
+
+    fn store_records(&mut self, sealed: &SealedBatch) -> Result<()> {
+        let (tx, mut last) = (self.begin()?, self.state.last);
         for record in sealed.records() {
             if record.id.index != last.index + 1 {
                 return Err("the entries leave a gap".into());
@@ -97,9 +109,7 @@ impl RaftLog {
             tx.open_table(ENTRIES)?.insert(record.id.index, row)?;
             last = record.id;
         }
-        self.commit(tx, LogState { last, ..self.state.clone() })?;
-        sealed.durable(); // only now may a sweep drop their DEK
-        Ok(())
+        self.commit(tx, LogState { last, ..self.state.clone() })
     }
 
     pub(crate) fn vote(&mut self, vote: &[u8]) -> Result<()> {
@@ -136,17 +146,24 @@ impl RaftLog {
         let mut writer = self.keyspace.streams().create(SNAPSHOT, Cursor::new(Vec::new()))?;
         writer.write_all(contents)?;
         let (stream, sealed) = writer.finish(at, &[])?;
-        let mut state =
-            LogState { snapshot: Some(sealed.id()), committed: at, ..self.state.clone() };
+        let stored = self.store_snapshot(at, sealed.id(), stream.get_ref());
+        if stored.is_ok() {
+            sealed.durable()
+        } else {
+            sealed.abandon()
+        }
+        stored
+    }
+
+    fn store_snapshot(&mut self, at: LogId, id: StreamId, stream: &[u8]) -> Result<()> {
+        let mut state = LogState { snapshot: Some(id), committed: at, ..self.state.clone() };
         let tx = self.begin()?;
         if !self.has(at)? {
             tx.open_table(ENTRIES)?.retain(|_, _| false)?;
             (state.purged, state.last) = (at, at);
         }
-        tx.open_table(NAMED)?.insert(SNAPSHOT, &stream.get_ref()[..])?;
-        self.commit(tx, state)?;
-        sealed.durable();
-        Ok(())
+        tx.open_table(NAMED)?.insert(SNAPSHOT, stream)?;
+        self.commit(tx, state)
     }
 
     pub(crate) fn entry(&self, index: u64) -> Result<(LogId, SecretBytes)> {
@@ -201,10 +218,18 @@ impl RaftLog {
     fn commit(&mut self, tx: WriteTransaction, mut state: LogState) -> Result<()> {
         state.sequence += 1;
         let cell = self.keyspace.cells().seal_state(&state)?;
-        tx.open_table(NAMED)?.insert(STATE, cell.bytes())?;
-        tx.commit().inspect_err(|_| self.is_poisoned = true)?;
-        cell.durable();
-        self.state = state;
-        Ok(())
+        let stored = self.store_state(tx, cell.bytes());
+        // After a failed commit, nothing is swept until the log is opened again.
+        if stored.is_ok() {
+            cell.durable()
+        } else {
+            cell.abandon()
+        }
+        stored.map(|()| self.state = state)
+    }
+
+    fn store_state(&mut self, tx: WriteTransaction, cell: &[u8]) -> Result<()> {
+        tx.open_table(NAMED)?.insert(STATE, cell)?;
+        Ok(tx.commit().inspect_err(|_| self.is_poisoned = true)?)
     }
 }

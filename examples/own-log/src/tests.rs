@@ -117,6 +117,26 @@ fn a_power_cut_loses_no_acknowledged_change() {
 }
 
 #[test]
+fn a_leak_ends_at_once_after_a_failed_commit() {
+    for at in (0..).step_by(extent(3, 1)) {
+        let (disk, keys, mut log) = create();
+        let end = disk.operations() + at;
+        disk.inject(at, Fault::Broken);
+        let done = LIFE.iter().take_while(|(step, _)| step(&mut log, &keys).is_ok()).count();
+        if done == LIFE.len() && disk.operations() < end {
+            return assert!(at > 50);
+        }
+        drop(log);
+        // The key file's own failures need a new keyring, which keeps no DEK anyway.
+        let Ok(_) = keys.rotate_dek(Reason::Leaked) else { continue };
+        let mut log = RaftLog::open(database(&disk), &keys).unwrap();
+        let before = contents(&log);
+        log.finish_rotations().unwrap();
+        assert_eq!((keys.status().deks.len(), contents(&log)), (1, before), "at {at}");
+    }
+}
+
+#[test]
 fn a_mistaken_call_changes_nothing() {
     let (disk, keys, mut log) = create();
     LIFE[..4].iter().for_each(|(step, _)| step(&mut log, &keys).unwrap());
@@ -126,6 +146,7 @@ fn a_mistaken_call_changes_nothing() {
     log.purge(id(3, 2)).unwrap_err();
     log.save_snapshot(id(1, 1), b"older").unwrap_err();
     log.save_snapshot(id(2, 9), b"of another term").unwrap_err();
+    keys.rotate_dek(Reason::Leaked).map(|_| log.finish_rotations()).unwrap().unwrap();
     drop(log);
     assert!(RaftLog::create(database(&disk), &keys).is_err());
     assert_eq!(contents(&RaftLog::open(database(&disk), &keys).unwrap()), "AB|abde");

@@ -66,6 +66,11 @@ impl SealedStream {
     pub fn durable(self) {
         self.in_flight.durable();
     }
+
+    /// Gives the stream up, like [`InFlight::abandon`], which has an example.
+    pub fn abandon(self) {
+        self.in_flight.abandon();
+    }
 }
 
 impl Streams {
@@ -132,7 +137,7 @@ impl<W: Write + Seek> StreamWriter<W> {
         out.write_all(&header).map_err(Error::Stream)?;
         out.seek(SeekFrom::Start(end)).map_err(Error::Stream)?;
         out.flush().map_err(Error::Stream)?;
-        Ok((out, SealedStream { id, in_flight: InFlight(pin) }))
+        Ok((out, SealedStream { id, in_flight: InFlight::new(pin, &self.streams.keyspace) }))
     }
 
     /// Seals all of `input` on `threads` threads, including the caller's, and returns the number of bytes. The result

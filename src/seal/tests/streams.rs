@@ -17,7 +17,9 @@ fn pattern(len: usize) -> Vec<u8> {
 fn write(streams: &Streams, name: &str, plain: &[u8]) -> Vec<u8> {
     let mut writer = streams.create(name, Cursor::new(Vec::new())).unwrap();
     writer.write_all(plain).unwrap();
-    writer.finish(entry(42, 3), b"meta").unwrap().0.into_inner()
+    let (stream, sealed) = writer.finish(entry(42, 3), b"meta").unwrap();
+    sealed.durable();
+    stream.into_inner()
 }
 
 /// Opens and verifies `stream`.

@@ -1,4 +1,4 @@
-//! Tests that in-flight data pins its DEK until it is acknowledged as durable or dropped.
+//! Tests that in-flight data pins its DEK until it is acknowledged as durable or abandoned.
 
 use std::io::{Cursor, Write};
 use std::sync::Mutex;
@@ -31,12 +31,12 @@ fn what_is_in_flight_holds_its_dek() {
         batch.seal().unwrap()
     };
     holds("a batch", &keyring, batch(), |sealed| sealed.durable());
-    holds("a batch that is dropped", &keyring, batch(), drop);
+    holds("a batch that is abandoned", &keyring, batch(), SealedBatch::abandon);
     let one = |bytes: &mut [u8]| log.seal_in_place(entry(1, 1), Era::NONE, bytes).unwrap();
     holds("a record", &keyring, one(&mut [0; 50]), InFlight::durable);
     let cell = || cells.seal("t", b"r", b"cell").unwrap();
     holds("a cell", &keyring, cell(), SealedCell::durable);
-    holds("a cell that is dropped", &keyring, cell(), drop);
+    holds("a cell that is abandoned", &keyring, cell(), SealedCell::abandon);
     let state = cells.seal_state(&LogState::default()).unwrap();
     holds("a state", &keyring, state, SealedCell::durable);
     let stream = || {
@@ -45,10 +45,13 @@ fn what_is_in_flight_holds_its_dek() {
         writer.finish(LogId::START, b"").unwrap()
     };
     holds("a stream", &keyring, stream().1, SealedStream::durable);
+    holds("a stream that is abandoned", &keyring, stream().1, SealedStream::abandon);
 
     let mut record = sealed(&log, entry(1, 1), 0, b"entry");
-    let cell = cells.seal("t", b"r", b"cell").unwrap().bytes().to_vec();
-    let file = stream().0.into_inner();
+    let (guarded, (file, guard)) = (cell(), stream());
+    let (cell, file) = (guarded.bytes().to_vec(), file.into_inner());
+    guarded.durable();
+    guard.durable();
     let mut header: [u8; STREAM_HEADER_LEN] = file[..STREAM_HEADER_LEN].try_into().unwrap();
     let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     let record = log.reseal(entry(1, 1), Era::NONE, &mut record).unwrap().unwrap();
@@ -61,8 +64,33 @@ fn what_is_in_flight_holds_its_dek() {
         assert!(matches!(keyring.sweep().map(drop), Err(Error::Misuse(Misuse::InFlight))));
         cell.durable();
         assert!(matches!(keyring.sweep().map(drop), Err(Error::Misuse(Misuse::InFlight))));
-        drop(header);
+        header.abandon();
     });
+}
+
+#[test]
+fn a_guard_that_is_dropped_keeps_its_dek_for_ten_minutes() {
+    let short_spellings: [fn(&Keyspace); 4] = [
+        |raft| drop(raft.log().seal(entry(1, 1), Era::NONE, b"record").unwrap().0),
+        |raft| drop(raft.cells().seal("t", b"r", b"cell").unwrap().bytes().to_vec()),
+        |raft| {
+            let writer = raft.streams().create("s", Cursor::new(Vec::new())).unwrap();
+            drop(writer.finish(LogId::START, b"").unwrap().0);
+        },
+        |raft| {
+            let log = raft.log();
+            let mut batch = log.batch(LogId::START);
+            batch.push(entry(1, 1), |out| out.extend_from_slice(b"entry")).unwrap();
+            drop(batch.seal().unwrap().bytes().to_vec());
+        },
+    ];
+    for seal in short_spellings {
+        let keyring = keyring();
+        seal(&raft(&keyring));
+        let dek = keyring.shared().find(keyring.status().deks[0].id).unwrap();
+        dek.age(500);
+        holds("a dropped guard", &keyring, dek, |dek| dek.age(101));
+    }
 }
 
 #[test]

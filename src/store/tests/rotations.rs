@@ -270,3 +270,26 @@ fn an_entry_that_does_not_open_ends_the_rotation_and_is_not_left_out() {
     assert_eq!(store.stats().segments_resealed, 0);
     assert_eq!(store.entry(3).unwrap().unwrap().1.expose(), payload(3, 1));
 }
+
+#[test]
+fn a_rotation_waits_for_no_dropped_guard_and_the_store_leaves_none() {
+    let (_disk, keyring, store) = fresh();
+    let cells = keyring.keyspace("mine").unwrap().cells();
+    let rotate = || {
+        let shown = |sweep: &mut crate::Sweep| {
+            sweep.shown("mine");
+            Ok(())
+        };
+        store.rotation().also(shown).run(|_| core::ops::ControlFlow::Continue(()))
+    };
+    drop(store.write_snapshot().unwrap().finish(LogId::START, b"").unwrap());
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
+    assert!(rotate().unwrap());
+
+    let dek = keyring.shared().find(keyring.status().deks[0].id).unwrap();
+    drop(cells.seal("mine", b"row", b"value").unwrap());
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
+    assert!(matches!(rotate(), Err(Error::Misuse(Misuse::InFlight))));
+    dek.age(601);
+    assert!(rotate().unwrap() && keyring.status().deks.len() == 1);
+}

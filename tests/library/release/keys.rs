@@ -130,6 +130,7 @@ fn finish_rotation(keyring: &Keyring, sealed: &mut [Vec<u8>]) {
         for cell in &mut *sealed {
             if let Some(new) = cells.reseal("table", b"row", cell).unwrap() {
                 *cell = new.bytes().to_vec();
+                new.durable();
             }
         }
         let mut sweep = keyring.sweep().unwrap();

@@ -98,10 +98,13 @@ impl Files {
     }
 
     pub(super) fn store(&self, name: &str, cell: SealedCell) -> Result<()> {
-        self.replace(name, cell.bytes())?;
-        self.sync()?;
-        cell.durable();
-        Ok(())
+        let stored = self.replace(name, cell.bytes()).and_then(|()| self.sync());
+        if stored.is_ok() {
+            cell.durable()
+        } else {
+            cell.abandon()
+        }
+        stored
     }
 
     /// Replaces a file atomically. Its name is not durable before `sync`.

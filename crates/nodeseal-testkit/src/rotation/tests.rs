@@ -43,7 +43,7 @@ impl<const MISTAKE: u8> Storage for Faulty<MISTAKE> {
         let name = files.next_name()?;
         let cell = files.cells.seal(TABLE, name.as_bytes(), value)?;
         match MISTAKE {
-            APPENDS_UNSYNCED => files.replace(&name, cell.bytes()),
+            APPENDS_UNSYNCED => files.replace(&name, cell.bytes()).map(|()| cell.durable()),
             APPENDS_DESPITE_ERRORS => files.store(&name, cell).or(Ok(())),
             KEEPS_PLAINTEXT => {
                 set_aside(files, &name, value)?;
@@ -62,12 +62,13 @@ impl<const MISTAKE: u8> Storage for Faulty<MISTAKE> {
         for (name, sealed) in files.load()? {
             let Some(cell) = files.cells.reseal(TABLE, name.as_bytes(), &sealed)? else { continue };
             match MISTAKE {
-                RESEALS_NO_SETTINGS if name == SETTINGS => {}
-                RESEALS_UNSYNCED => files.replace(&name, cell.bytes())?,
+                RESEALS_NO_SETTINGS if name == SETTINGS => cell.abandon(),
+                RESEALS_UNSYNCED => files.replace(&name, cell.bytes()).map(|()| cell.durable())?,
                 RESEALS_IN_PLACE => {
                     let file = files.fs.open_write(&Path::new(DIR).join(&name))?;
                     file.write_all_at(cell.bytes(), 0)?;
                     file.sync()?;
+                    cell.durable();
                 }
                 KEEPS_OLD_COPIES => {
                     set_aside(files, &name, &sealed)?;

@@ -2,7 +2,7 @@
 
 use std::io::Cursor;
 
-use nodeseal::seal::{Era, InFlight, LogId, LogState};
+use nodeseal::seal::{Era, InFlight, LogId, StreamInfo};
 use nodeseal::{Error, Misuse};
 use redb::{ReadableDatabase, ReadableTable};
 
@@ -17,7 +17,11 @@ impl RaftLog {
         // A sweep that drops a DEK begins the next rotation, if one is queued.
         while self.keyring.status().deks.len() > 1 {
             for from in (self.state.purged.index + 1..=self.state.last.index).step_by(STEP) {
-                self.reseal_entries(from)?;
+                let mut guards = Vec::new();
+                let stored = self.reseal_entries(from, &mut guards);
+                let end = if stored.is_ok() { InFlight::durable } else { InFlight::abandon };
+                guards.into_iter().for_each(end);
+                stored?;
             }
             self.reseal_snapshot()?;
             self.commit(self.begin()?, self.state.clone())?; // for the state cell
@@ -26,45 +30,50 @@ impl RaftLog {
         Ok(())
     }
 
-    fn reseal_entries(&mut self, from: u64) -> Result<()> {
-        let (log, tx, mut guards) = (self.keyspace.log(), self.begin()?, Vec::new());
+    fn reseal_entries(&mut self, from: u64, guards: &mut Vec<InFlight>) -> Result<()> {
+        let (log, tx) = (self.keyspace.log(), self.begin()?);
         for row in self.db.begin_read()?.open_table(ENTRIES)?.range(from..)?.take(STEP) {
             let (index, row) = row?;
             let (term, prev, record) = row.value();
             let (id, mut record) = (LogId::new(index.value(), Era::term(term)), record.to_vec());
             if let Some(guard) = log.reseal(id, Era::term(prev), &mut record)? {
-                tx.open_table(ENTRIES)?.insert(id.index, (term, prev, &record[..]))?;
                 guards.push(guard);
+                tx.open_table(ENTRIES)?.insert(id.index, (term, prev, &record[..]))?;
             }
         }
-        self.commit(tx, self.state.clone())?;
-        guards.into_iter().for_each(InFlight::durable);
-        Ok(())
+        self.commit(tx, self.state.clone())
     }
 
     fn reseal_snapshot(&mut self) -> Result<()> {
         let Some(reader) = self.open_snapshot()? else { return Ok(()) };
-        let (streams, mut stream) = (self.keyspace.streams(), reader.into_inner().into_inner());
-        let (header, tx) =
-            (stream.first_chunk_mut().ok_or("the snapshot is truncated")?, self.begin()?);
+        let (streams, &StreamInfo { at, id, .. }) = (self.keyspace.streams(), reader.info());
+        let mut stream = reader.into_inner().into_inner();
+        let header = stream.first_chunk_mut().ok_or("the snapshot is truncated")?;
         match streams.reseal_header(SNAPSHOT, header) {
-            Ok(None) => {}
+            Ok(None) => Ok(()),
             Ok(Some(guard)) => {
-                tx.open_table(NAMED)?.insert(SNAPSHOT, &stream[..])?;
-                self.commit(tx, self.state.clone())?;
-                guard.durable();
+                let stored = self.store_snapshot(at, id, &stream);
+                if stored.is_ok() {
+                    guard.durable()
+                } else {
+                    guard.abandon()
+                }
+                stored
             }
             // The key in the header has leaked too. A copy has another, and so another id.
             Err(Error::Misuse(Misuse::ExposedStream)) => {
                 let (copy, sealed) =
                     streams.rewrite(SNAPSHOT, Cursor::new(stream), Cursor::new(Vec::new()))?;
-                tx.open_table(NAMED)?.insert(SNAPSHOT, &copy.get_ref()[..])?;
-                self.commit(tx, LogState { snapshot: Some(sealed.id()), ..self.state.clone() })?;
-                sealed.durable();
+                let stored = self.store_snapshot(at, sealed.id(), copy.get_ref());
+                if stored.is_ok() {
+                    sealed.durable()
+                } else {
+                    sealed.abandon()
+                }
+                stored
             }
-            Err(error) => return Err(error.into()),
+            Err(error) => Err(error.into()),
         }
-        Ok(())
     }
 
     fn sweep(&self) -> Result<()> {
