@@ -68,8 +68,9 @@ fn shares_of_a_recovery_key_open_a_store_whose_unlock_key_is_lost() {
     assert_eq!(data.fails(&["secret", "ls"], "").0, 3, "the lost key opens nothing any more");
     data.key = Some(fs::read_to_string(&new).unwrap());
     data.ok(&["recovery", "drop"]);
-    // The first drop follows a leak, so a new key is due. The second declines it.
+    // While a new key is due, that counts as a repetition.
     data.ok(&["recovery", "drop"]);
+    data.ok(&["recovery", "decline"]);
     assert_eq!(data.fails(&["recovery", "drop"], "").0, 1);
     data.key = Some(original);
     assert_eq!(data.fails(&["secret", "ls"], "").0, 3);

@@ -111,7 +111,10 @@ fn versions_are_listed_rolled_back_and_pruned() {
     assert!(data.fails(&["secret", "rollback", "shared", "--to", "9"], "").1.contains("not found"));
     assert!(data.fails(&["secret", "rollback", "aa"], "").1.contains("no version before 1"));
 
-    assert_eq!(data.ok(&["secret", "prune", "shared", "aa", "--keep", "1"]), "shared 1\nshared 2");
+    assert_eq!(
+        data.ok(&["secret", "prune", "shared", "--keep-version", "4"]),
+        "shared 1\nshared 2"
+    );
     assert_eq!(data.ok(&["secret", "prune", "shared"]), "shared 4");
     assert_eq!(data.ok(&["secret", "versions", "shared", "-q"]), "3\n5");
 }
