@@ -17,8 +17,7 @@ use crate::store::{Change, Store};
 #[non_exhaustive]
 #[doc(alias = "pending action")]
 pub enum Duty {
-    /// The audit file lacks events, or was moved or emptied. Move it back or reopen the replica, or
-    /// [restart the file](Replica::restart_audit) if that fails.
+    /// The audit file lacks events. Reopen the replica, or [restart the file](Replica::restart_audit) if that fails.
     RepairAudit,
     /// Entries may have been lost. Repeat the revocations among them, then propose [`Cluster::next_incarnation`].
     BeginIncarnation,
@@ -57,14 +56,18 @@ pub enum Duty {
     /// [Enroll](crate::cluster::KeyIntent::enroll_recovery) one, or [decline](crate::cluster::KeyIntent::decline_recovery).
     /// This duty is always the last.
     EnrollRecoveryKey,
+    /// The audit file or its end mark was moved or emptied, so the next opening would fail. Move it back, or
+    /// [restart the file](Replica::restart_audit).
+    RestoreAudit,
 }
 
 impl fmt::Display for Duty {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (text, nodes): (_, &[NodeId]) = match self {
-            Self::RepairAudit => (
-                "the audit file lacks events, or was moved or emptied: move it back or restart the node, and if that \
-                 fails, run `nodeseal audit restart` on its directory",
+            Self::RepairAudit => ("reopen the node, or start a new audit file if that fails", &[]),
+            Self::RestoreAudit => (
+                "the audit file was moved or emptied, so the next start would fail: move it back, or stop the \
+                 node and run `nodeseal audit restart` on its directory",
                 &[],
             ),
             Self::BeginIncarnation => (
@@ -130,9 +133,9 @@ impl<L> Replica<L> {
     /// ```
     #[must_use]
     pub fn duties(&self, store: &Store) -> Vec<Duty> {
-        let is_poisoned = self.order().poisoned;
-        let repair = (is_poisoned || self.audit.is_displaced()).then_some(Duty::RepairAudit);
-        repair.into_iter().chain(self.view_with(store).duties(&self.keyring)).collect()
+        let repair = self.order().poisoned.then_some(Duty::RepairAudit);
+        let restore = self.audit.is_displaced().then_some(Duty::RestoreAudit);
+        repair.or(restore).into_iter().chain(self.view_with(store).duties(&self.keyring)).collect()
     }
 
     /// Returns a view that has the notes in `store`.

@@ -123,7 +123,7 @@ fn an_audit_file_that_is_rotated_under_a_replica_is_a_duty() {
         let keyring = Keyring::create(keys, &me(), Protector::unlock_key(&key(1)), &[]).unwrap();
         let replica =
             Replica::open(Store::create(log, &keyring, options()).unwrap(), audit).unwrap();
-        let is_due = || replica.duties(replica.store()).contains(&Duty::RepairAudit);
+        let is_due = || replica.duties(replica.store()).first() == Some(&Duty::RestoreAudit);
         add(&replica, "a").unwrap();
         assert!(!is_due());
         std::fs::rename(&file, &aside).unwrap();
