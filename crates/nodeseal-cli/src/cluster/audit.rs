@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use nodeseal::audit_file::Verified;
 use nodeseal::cluster::Replica;
 
 use super::args::Data;
@@ -17,9 +18,7 @@ use crate::keys::Access;
 pub(super) fn verify(data: &Data) -> Result<ExitCode> {
     let (files, key) = (Files::of(&data.data_dir), data.unlock_key()?);
     let found = match View::with_key(data, key.as_ref()).map(|(view, _)| view) {
-        Err(Failure::OtherProgram(_, name)) => {
-            files.verify_audit(&files.node_log(&name, key.as_ref(), Access::Read)?)?
-        }
+        Err(Failure::OtherProgram(_, name)) => verify_node(&files, &name, key.as_ref())?,
         view => view?.verify_audit()?,
     };
     if found.deleted > 0 {
@@ -57,6 +56,19 @@ pub(super) fn restart(data: &Data) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// The node may be running, so an audit file that is ahead counts only if a second look at the log lacks its entry too.
+fn verify_node(files: &Files, name: &str, key: Option<&Key>) -> Result<Verified> {
+    let verify = || files.verify_audit(&files.node_log(name, key, Access::Read)?);
+    let first = verify();
+    let Err(Failure::OlderLog { audit, .. }) = first else { return first };
+    match verify() {
+        Err(Failure::OlderLog { log, .. }) if log >= audit => {
+            Err(Failure::Refused("the node is writing: stop it, and try again".to_owned()))
+        }
+        second => second,
+    }
+}
+
 /// Returns the new path of the previous audit file, if there was one.
 fn restart_node(data: &Data, name: &str, key: Option<&Key>) -> Result<Option<PathBuf>> {
     let files = Files::of(&data.data_dir);
@@ -67,6 +79,7 @@ fn restart_node(data: &Data, name: &str, key: Option<&Key>) -> Result<Option<Pat
         Err(Failure::OlderLog { .. }) => {
             "the log is older than the audit file, so this raft member has lost entries: replace the member"
         }
+        Err(Failure::Library(error @ nodeseal::Error::Io { .. })) => return Err(error.into()),
         Err(_) => return Ok(Replica::restart_audit_in(&store, files.audit, &current_user())?),
     };
     Err(Failure::Refused(why.to_owned()))

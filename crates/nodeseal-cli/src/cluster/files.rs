@@ -127,7 +127,8 @@ impl Files {
     pub(super) fn store(&self, keyring: &Keyring, options: Options<'_>) -> Result<Store> {
         let keyspaces = keyring.status().keyspaces;
         if keyspaces.iter().all(|keyspace| keyspace.name != LOG)
-            && let Some(other) = keyspaces.into_iter().min_by_key(|it| it.name != NODE_LOG)
+            && let Some(other) =
+                keyspaces.into_iter().min_by_key(|it| (it.name != NODE_LOG, !it.store))
         {
             return Err(Failure::OtherProgram(self.dir.clone(), other.name));
         }

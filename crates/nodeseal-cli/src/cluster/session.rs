@@ -132,8 +132,13 @@ impl Session {
         let files = Files::of(&data.data_dir);
         let (((replica, aside), keys), turn) = with_store(data, key, |store| {
             is_confirmed(&files, &store, key, KeyChange::Waits)?;
-            if files.verify_audit(&store).is_ok() {
-                return Err(Failure::Refused(AUDIT_IS_INTACT.to_owned()));
+            match files.verify_audit(&store) {
+                Ok(_) => return Err(Failure::Refused(AUDIT_IS_INTACT.to_owned())),
+                // That says nothing about the file's contents.
+                Err(Failure::Library(error @ nodeseal::Error::Io { .. })) => {
+                    return Err(error.into());
+                }
+                Err(_) => {}
             }
             // The new file will not know what the log has lost.
             match Replica::untrusted(&store, &files.audit) {
