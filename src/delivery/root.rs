@@ -136,7 +136,7 @@ impl Root {
         if self.options.in_place { self.in_place(name, items) } else { self.mounted(name, items) }
     }
 
-    /// Refuses to write payloads to a file system that `swaps`, unless the runtime is here too.
+    /// Refuses to write payloads to a file system that `swaps`, if the options forbid that.
     pub(super) fn check_swap(&self, swaps: bool) -> Result<()> {
         if swaps && self.options.no_swap {
             return Err(Error::unsupported("tmpfs", "noswap is required but not in effect")
@@ -145,7 +145,7 @@ impl Root {
         Ok(())
     }
 
-    /// Refuses a tmpfs that `is_confined` to this side of a slave mount, if the options forbid that.
+    /// Refuses a tmpfs that `is_confined` to this side of a slave mount, unless the runtime is here too.
     pub(super) fn check_propagation(&self, is_confined: bool) -> Result<()> {
         if is_confined && !self.options.same_namespace {
             return Err(Error::unsupported(

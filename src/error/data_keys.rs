@@ -187,7 +187,7 @@ impl fmt::Display for DataKeysError {
                 "a dropped or leaked key opens the restored keys: do not restart this node; give it \
                  the backup's unlock key with SharedKeys::accept, repeat the key change (after a leak, \
                  only KeyChange::Leaked will do) or call accept_restore, and then do the duties; without \
-                 SharedKeys, repeat the key change on a new handle",
+                 SharedKeys, keep this handle, store the key change of a second one, and follow that",
             ),
             Self::Abandoned => f.write_str(
                 "the row is newer than the restored keys: do not restart this node, and call \
@@ -203,8 +203,8 @@ impl fmt::Display for DataKeysError {
             ),
             Self::NoRowOpens => f.write_str(
                 "nothing was written, because few or none of the unsealed rows open: set \
-                 StartOptions::unsealed, and check the old key that it uses; if that is right, delete \
-                 the rows that do not open",
+                 StartOptions::unsealed, and check the old key that it uses; if you are sure of it, \
+                 seal the rows that open with get and put",
             ),
             Self::Unmapped(label) => write!(
                 f,

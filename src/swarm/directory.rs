@@ -334,8 +334,8 @@ impl Directory {
     /// This crate reads the copy like any other directory. It is unlocked, and sealed under a throwaway DEK that is
     /// stored in its key file.
     ///
-    /// - The log, indices, terms, snapshots, names, labels, versions, times, references and states are preserved, so
-    ///   findings and listings are the same.
+    /// - The log, indices, terms, snapshots, names, versions, times, references and states are preserved, so findings
+    ///   are the same. Labels keep their keys, and lose their values.
     /// - Secret and config payloads, unlock keys, network keys, the CA's key and join tokens become zeros of the same
     ///   length. The TLS key is replaced.
     /// - Services and tasks keep only their image, user, references and states. Environment, commands, mounts and
@@ -348,8 +348,8 @@ impl Directory {
     ///
     /// # Security
     ///
-    /// Object names and labels, host names and addresses are preserved. `worker/tasks.db`, which holds the environment
-    /// of tasks, is not copied.
+    /// Object names, the keys of labels, host names and addresses are preserved. `worker/tasks.db`, which holds the
+    /// environment of tasks, is not copied.
     ///
     /// # Errors
     ///

@@ -121,7 +121,7 @@ pub(crate) enum Swarm {
     },
     /// Lists the secrets, without their payloads.
     ///
-    /// Treat the output as sensitive: a short payload can be guessed from its hash.
+    /// Like `docker secret inspect`, --json shows the values of labels, in which some tools keep a hash of the payload.
     Secrets {
         #[command(flatten)]
         state: State,

@@ -56,7 +56,7 @@ pub(crate) enum Recovery {
         #[command(flatten)]
         to: Destination,
     },
-    /// Lets a recovery key open an embedded store and its later backups, in place of any other recovery key.
+    /// Lets a recovery key open an embedded store and its later backups.
     ///
     /// The unlock key keeps working. A store has only one recovery key, so run `recovery drop` first to replace it.
     /// Only a key that a leak has exposed is replaced without that.

@@ -258,7 +258,7 @@ pub struct GuardedWrite {
 pub struct RowChange {
     /// The id of the row.
     pub id: Vec<u8>,
-    /// The bytes that it must hold, or `None` if it must be absent. In a migration they may be plaintext.
+    /// The bytes that it must hold, or `None` if it must be absent. Until a migration is done, they may be plaintext.
     pub old: Option<Vec<u8>>,
     /// The bytes to store, or `None` to remove the value.
     pub new: Option<Vec<u8>>,

@@ -18,7 +18,7 @@ impl<D: Database> SharedKeys<D> {
     ///
     /// It first tries all unsealed rows. If some of a label open, but fewer than one in twenty, that looks like a wrong key
     /// of a cipher without authentication. It then seals nothing, and lists those rows with [`DataKeysError::NoRowOpens`].
-    /// If the key is right, delete the rows that do not open.
+    /// If you are sure of the key, seal each with [`SharedKeys::get`] and [`SharedKeys::put`].
     ///
     /// # Examples
     ///

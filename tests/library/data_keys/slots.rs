@@ -236,8 +236,11 @@ fn a_restore_that_a_dropped_key_opens_is_not_followed() {
         refused!(node.keys.follow(restored, &key(1)), DataKeys(Restored));
         node.keys.check(&node.stored).unwrap();
     }
+    let newer = node.keys.seal("t", "r", b"v").unwrap();
     for mended in [changed(&without, rotated), changed(&with, dropped)] {
-        unlock(&node.stored).follow(&mended, &key(1)).unwrap().check(&mended).unwrap();
+        let mut keys = unlock(&node.stored);
+        keys.follow(&mended, &key(1)).unwrap().check(&mended).unwrap();
+        assert_eq!(keys.open("t", "r", &newer).unwrap().expose(), b"v");
     }
 }
 
