@@ -146,7 +146,7 @@ impl RaftLog {
         let mut writer = self.keyspace.streams().create(SNAPSHOT, Cursor::new(Vec::new()))?;
         writer.write_all(contents)?;
         let (stream, sealed) = writer.finish(at, &[])?;
-        let stored = self.store_snapshot(at, sealed.id(), stream.get_ref());
+        let stored = self.store_snapshot(sealed.id(), stream.get_ref(), Some(at));
         if stored.is_ok() {
             sealed.durable()
         } else {
@@ -155,12 +155,16 @@ impl RaftLog {
         stored
     }
 
-    fn store_snapshot(&mut self, at: LogId, id: StreamId, stream: &[u8]) -> Result<()> {
-        let mut state = LogState { snapshot: Some(id), committed: at, ..self.state.clone() };
-        let tx = self.begin()?;
-        if !self.has(at)? {
-            tx.open_table(ENTRIES)?.retain(|_, _| false)?;
-            (state.purged, state.last) = (at, at);
+    /// `new` is the last entry of a snapshot that is more than a re-sealed copy.
+    fn store_snapshot(&mut self, id: StreamId, stream: &[u8], new: Option<LogId>) -> Result<()> {
+        let (tx, mut state) =
+            (self.begin()?, LogState { snapshot: Some(id), ..self.state.clone() });
+        if let Some(at) = new {
+            state.committed = at;
+            if !self.has(at)? {
+                tx.open_table(ENTRIES)?.retain(|_, _| false)?;
+                (state.purged, state.last) = (at, at);
+            }
         }
         tx.open_table(NAMED)?.insert(SNAPSHOT, stream)?;
         self.commit(tx, state)

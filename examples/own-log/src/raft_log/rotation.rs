@@ -2,7 +2,7 @@
 
 use std::io::Cursor;
 
-use nodeseal::seal::{Era, InFlight, LogId, StreamInfo};
+use nodeseal::seal::{Era, InFlight, LogId};
 use nodeseal::{Error, Misuse};
 use redb::{ReadableDatabase, ReadableTable};
 
@@ -46,13 +46,13 @@ impl RaftLog {
 
     fn reseal_snapshot(&mut self) -> Result<()> {
         let Some(reader) = self.open_snapshot()? else { return Ok(()) };
-        let (streams, &StreamInfo { at, id, .. }) = (self.keyspace.streams(), reader.info());
+        let (streams, id) = (self.keyspace.streams(), reader.info().id);
         let mut stream = reader.into_inner().into_inner();
         let header = stream.first_chunk_mut().ok_or("the snapshot is truncated")?;
         match streams.reseal_header(SNAPSHOT, header) {
             Ok(None) => Ok(()),
             Ok(Some(guard)) => {
-                let stored = self.store_snapshot(at, id, &stream);
+                let stored = self.store_snapshot(id, &stream, None);
                 if stored.is_ok() {
                     guard.durable()
                 } else {
@@ -64,7 +64,7 @@ impl RaftLog {
             Err(Error::Misuse(Misuse::ExposedStream)) => {
                 let (copy, sealed) =
                     streams.rewrite(SNAPSHOT, Cursor::new(stream), Cursor::new(Vec::new()))?;
-                let stored = self.store_snapshot(at, sealed.id(), copy.get_ref());
+                let stored = self.store_snapshot(sealed.id(), copy.get_ref(), None);
                 if stored.is_ok() {
                     sealed.durable()
                 } else {
