@@ -82,8 +82,9 @@ impl Node {
         loop {
             if self.manager.view().needs_next_incarnation()
                 && let Ok(request) = self.manager.view().next_incarnation()
+                && self.manager.propose(&node_name(self.id), request).await.is_ok()
             {
-                let _ = self.manager.propose(&node_name(self.id), request).await;
+                log::line("a node may have lost entries: repeat your recent revocations");
             }
             sleep(Duration::from_secs(1)).await;
         }

@@ -135,7 +135,7 @@ impl Session {
             match files.verify_audit(&store) {
                 Ok(_) => return Err(Failure::Refused(AUDIT_IS_INTACT.to_owned())),
                 // That says nothing about the file's contents.
-                Err(Failure::Library(error @ nodeseal::Error::Io { .. })) => {
+                Err(Failure::Library(error @ Error::Io { .. })) => {
                     return Err(error.into());
                 }
                 Err(_) => {}

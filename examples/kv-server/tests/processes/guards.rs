@@ -76,6 +76,16 @@ fn an_identity_from_a_pipe_works_and_remembers_what_is_revoked() {
 }
 
 #[test]
+fn an_identity_works_from_a_directory_that_takes_no_file() {
+    let cluster = Cluster::of(1);
+    let file = std::fs::File::open(cluster.path("alice")).unwrap();
+    // Not even root can write there.
+    let path =
+        format!("/proc/{}/fd/{}", std::process::id(), std::os::fd::AsRawFd::as_raw_fd(&file));
+    cluster.run(&format!("revoke client-web --identity {path}")).unwrap();
+}
+
+#[test]
 fn a_thiefs_recovery_key_goes_with_the_leak() {
     let mut cluster = Cluster::of(1);
     let key = UnlockKey::from_saved(&cluster.read("key.0")).unwrap();
