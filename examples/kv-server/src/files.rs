@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};
 use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use nodeseal::UnlockKey;
@@ -42,6 +43,18 @@ pub(crate) fn read(path: &Path) -> Result<SecretBytes> {
 /// Reads a file that an editor may have saved with a byte order mark.
 pub(crate) fn read_text(path: &Path) -> Result<SecretBytes> {
     Ok(nodeseal::key::decode_saved(read(path)?.expose()).0)
+}
+
+/// Returns `true` if `path` leads to the file or pipe that is the standard input.
+pub(crate) fn is_stdin(path: &Path) -> bool {
+    let id = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
+    id(path).is_some_and(|it| Some(it) == id(Path::new("/dev/stdin")))
+}
+
+/// Returns `true` if a new file would be inside a node's directory.
+pub(crate) fn is_in_node(path: &Path) -> bool {
+    let dir = path.with_file_name(".").canonicalize().unwrap_or_default();
+    dir.ancestors().any(|dir| dir.join("keys/node.keys").exists())
 }
 
 /// `io::stdin` would keep what it has read.

@@ -65,6 +65,10 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
     };
     match command {
         Command::NewCa { file } => authority::create(&file),
+        Command::NewKey { file } if files::is_in_node(&file) => {
+            Err("every copy of that node's directory would have the key: choose a path outside it"
+                .into())
+        }
         Command::NewKey { file } => {
             files::create(&file, UnlockKey::generate()?.to_text().as_bytes())
         }
@@ -139,6 +143,10 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
             Answer::Text(text) => Ok(writeln!(stdout(), "{text}")?),
             Answer::Invited { .. } => Err("the node has not answered with a text".into()),
         },
+        Command::Put { .. } if identity.as_deref().is_some_and(files::is_stdin) => {
+            Err("the standard input is the value: pass the identity as a file or as <(COMMAND)"
+                .into())
+        }
         Command::Put { name } => {
             let value = String::from_utf8(files::read_stdin()?.expose().to_vec());
             let put = Request::Put(name, value.or(Err("the value is not UTF-8 text"))?);

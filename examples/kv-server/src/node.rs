@@ -84,7 +84,9 @@ impl Node {
                 && let Ok(request) = self.manager.view().next_incarnation()
                 && self.manager.propose(&node_name(self.id), request).await.is_ok()
             {
-                log::line("a node may have lost entries: repeat your recent revocations");
+                log::line(
+                    "an audit file was restarted or a log was repaired: if entries were lost, repeat their revocations",
+                );
             }
             sleep(Duration::from_secs(1)).await;
         }

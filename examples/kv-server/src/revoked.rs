@@ -51,7 +51,8 @@ impl Revoked {
         let home = env::home_dir()
             .filter(|it| it.read_dir().is_ok())
             .map(|it| it.join(format!(".kv-server-{ca}.revoked")));
-        let own = identity.is_file().then(|| beside(identity, ".revoked"));
+        let own = (identity.is_file() && identity != Path::new("/dev/stdin"))
+            .then(|| beside(identity, ".revoked"));
         // A client sends no unlock key, and one that forgets is like a new one.
         Ok(Self { may_forget: role == Role::Client, ..Self::open(own.into_iter().chain(home))? })
     }

@@ -175,8 +175,7 @@ impl Cluster {
         self.client.members.lock().unwrap().clone()
     }
 
-    /// Runs the program. Its messages go into a log, which is searched like the nodes'.
-    pub(crate) fn run_with(&self, line: &str, input: &[u8]) -> Output {
+    pub(crate) fn command(&self, line: &str) -> Command {
         let nodes = self.members().into_iter().map(|id| format!("{id}@{}", self.address(id)));
         let mut command = Command::new(PROGRAM);
         command.args(line.split(' ')).current_dir(&self.dir);
@@ -186,6 +185,12 @@ impl Cluster {
             ("HOME", "."),
             ("KV_NODES", &Vec::from_iter(nodes).join(",")),
         ]);
+        command
+    }
+
+    /// Runs the program. Its messages go into a log, which is searched like the nodes'.
+    pub(crate) fn run_with(&self, line: &str, input: &[u8]) -> Output {
+        let mut command = self.command(line);
         let piped = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = piped.spawn().unwrap();
         // It may refuse the input before it has read all of it.

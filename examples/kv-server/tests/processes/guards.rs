@@ -86,6 +86,17 @@ fn an_identity_works_from_a_directory_that_takes_no_file() {
 }
 
 #[test]
+fn no_key_is_stored_as_a_value_or_in_a_nodes_directory() {
+    let cluster = Cluster::of(1);
+    cluster.run("issue client-bob bob").unwrap();
+    let mut put = cluster.command("put mine --identity /dev/stdin");
+    let put = put.stdin(std::fs::File::open(cluster.path("bob")).unwrap()).output().unwrap();
+    assert!(!put.status.success() && cluster.run("get mine --identity bob").is_none());
+    assert!(cluster.run("new-key machines/1/raft/key").is_none());
+    assert!(!cluster.path("machines/1/raft/key").exists());
+}
+
+#[test]
 fn a_thiefs_recovery_key_goes_with_the_leak() {
     let mut cluster = Cluster::of(1);
     let key = UnlockKey::from_saved(&cluster.read("key.0")).unwrap();
