@@ -213,8 +213,8 @@ impl fmt::Display for Failure {
             Self::Audit(error) => {
                 write!(
                     f,
-                    "cannot use the audit file: {error}; run `audit restart` to move it aside \
-                     and start a new one"
+                    "cannot use the audit file: {error}; if it was moved, move it back, or else run \
+                     `audit restart` to start a new one"
                 )
             }
             Self::EarlierAudit(error) => {

@@ -16,7 +16,8 @@ const RACES: usize = 1024;
 impl<D: Database> SharedKeys<D> {
     /// Seals `value`, and inserts or overwrites the row `id` under `label`. [`SharedKeys`] has an example.
     ///
-    /// A [tenant](SharedKeys::tenant) reads the row first, and never overwrites another tenant's value.
+    /// A [tenant](SharedKeys::tenant) reads the row first, and never overwrites another tenant's value. The cluster's own
+    /// handle overwrites any row.
     ///
     /// # Errors
     ///

@@ -206,7 +206,7 @@ fn verify_store(command: &args::Restore, backup: StoreBackup) -> Result<ExitCode
         None => backup.read_unlocked(),
     }
     .map_err(unopened)?;
-    print_store(&info)
+    print_store(&info).inspect(|_| tell!("the backup is intact"))
 }
 
 /// Prints what either kind of backup shows without a key.
