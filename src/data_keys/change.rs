@@ -122,7 +122,8 @@ impl DataKeys {
     /// - [`Error::Misuse`](crate::Error::Misuse) if the change does not fit the state or exceeds a limit.
     /// - [`Error::UnknownDek`](crate::Error::UnknownDek) for a DEK that was destroyed.
     /// - [`NotScanned`](super::DataKeysError::NotScanned), [`InUse`](super::DataKeysError::InUse),
-    ///   [`Strays`](super::DataKeysError::Strays) or [`NoRows`](super::DataKeysError::NoRows) if the census does not allow a destruction.
+    ///   [`Strays`](super::DataKeysError::Strays) or [`NoRows`](super::DataKeysError::NoRows) if the census does not
+    ///   allow a destruction.
     pub fn change(&self, stored: &[u8], change: KeyChange<'_>) -> Result<Vec<u8>> {
         if let KeyChange::Leaked(key) = change {
             return self.leaked(stored, key, 0);

@@ -42,9 +42,9 @@ impl DataKeys {
     /// a leak that this handle knows of, or with [`Misuse::State`](crate::Misuse::State) for a tenant. The handle is then
     /// unchanged.
     ///
-    /// It fails with [`DataKeysError::Restored`] if a key or slot that this handle knows as dropped opens the active DEK of
-    /// the restored keys. Keep this handle, which may have the last copy of a DEK. With a second one, drop the slot
-    /// again, or rotate if the restored keys lack it. Store that change, and follow it with this handle.
+    /// It fails with [`DataKeysError::Restored`] if a key or slot that this handle knows as dropped opens the active
+    /// DEK of the restored keys. Keep this handle, which may have the last copy of a DEK. With a second one, drop the
+    /// slot again, or rotate if the restored keys lack it. Store that change, and follow it with this handle.
     ///
     /// Given more than a stamp, it fails with [`Error::Corrupted`] if the bytes are damaged. **Do not restart then**: no
     /// node could unlock them. On the node with the highest generation, store the result of

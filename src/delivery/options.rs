@@ -48,8 +48,8 @@ impl DeliveryOptions {
 
     /// Declares that the runtime runs in this process's mount namespace.
     ///
-    /// Otherwise a tmpfs that lacks [`Missing::Propagation`](super::Missing::Propagation) is neither delivered nor updated,
-    /// and the call fails with [`Error::Unsupported`](crate::Error::Unsupported). Withdrawals continue.
+    /// Otherwise a tmpfs that lacks [`Missing::Propagation`](super::Missing::Propagation) is neither delivered nor
+    /// updated, and the call fails with [`Error::Unsupported`](crate::Error::Unsupported). Withdrawals continue.
     ///
     /// # Examples
     ///

@@ -234,7 +234,8 @@ impl Rotation {
     /// Fails like [`Rotation::step`], and in these cases. Call it again to continue.
     ///
     /// - [`Misuse::InFlight`] if a guard is still held ten seconds after the scan, unless another store's rotation is
-    ///   amid a file. It fails at once, with this store re-sealed, while a guard that was only dropped keeps a retiring DEK.
+    ///   amid a file. It fails at once, with this store re-sealed, while a guard that was only dropped keeps a retiring
+    ///   DEK.
     /// - [`Misuse::NotShown`] if another store keeps the DEK, and is closed, read-only, poisoned, or idle and not shown.
     pub fn run(
         &mut self,

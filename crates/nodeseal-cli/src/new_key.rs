@@ -23,9 +23,9 @@ pub(crate) const RECEIVER_HELP: &str = "Runs this shell command with the new key
 
 It must store each key under a new name: the previous one is needed if the change fails, and for earlier backups.
 
-It runs with the umask 077 and `-e -o pipefail` in /bin/sh, or else in bash, and the local file systems are synced afterward. That \
-    misses a failure in a condition, before `&&` or `||`, in `$(…)`, in the background or inside another script, and a \
-    remote store that loses the key.";
+It runs with the umask 077 and `-e -o pipefail` in /bin/sh, or else in bash, and the local file systems are \
+    synced afterward. That misses a failure in a condition, before `&&` or `||`, in `$(…)`, in the background or \
+    inside another script, and a remote store that loses the key.";
 
 /// The options that say where a new key goes.
 #[derive(clap::Args)]

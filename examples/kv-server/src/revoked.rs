@@ -44,8 +44,8 @@ impl Revoked {
         })
     }
 
-    /// Opens the list of an operator or a client. Its `identity` may be a pipe or in a read-only directory, so the user's home
-    /// directory has a copy.
+    /// Opens the list of an operator or a client. Its `identity` may be a pipe or in a read-only directory, so the
+    /// user's home directory has a copy.
     pub(crate) fn of_caller(identity: &Path, role: Role, ca: &[u8]) -> Result<Self> {
         let ca = String::from_iter(sha256(ca)[..8].iter().map(|byte| format!("{byte:02x}")));
         let home = env::home_dir()

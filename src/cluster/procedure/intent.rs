@@ -120,8 +120,8 @@ impl KeyIntent {
         Self::of(Goal::Leak { new: NewKey::of(new), slots: Some(Box::new(which)) })
     }
 
-    /// Enrolls a recovery key. `held` is the current or the pending unlock key. While another key is enrolled and not exposed,
-    /// this is refused with [`KeyRefusal::HasRecoveryKey`].
+    /// Enrolls a recovery key. `held` is the current or the pending unlock key. While another key is enrolled and not
+    /// exposed, this is refused with [`KeyRefusal::HasRecoveryKey`].
     ///
     /// The key is enrolled only while no manager uses an exposed DEK or attachment, so repeat this after
     /// [`KeyRefusal::Lagging`]. An exposed recovery key is removed first, and every manager must then follow that too.

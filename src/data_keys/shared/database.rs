@@ -116,8 +116,8 @@ pub trait Database: Send + Sync {
     /// Like [`Database::write`], for the one row of a tenant's [`put`](super::SharedKeys::put). Where row-level security
     /// applies, it has the rights of [`Database::get`]. By default, it calls `write`.
     ///
-    /// It may also write if the row is absent, or begins with the same [`HEAD_LEN`](crate::data_keys::HEAD_LEN) bytes as its old ones. Those name
-    /// the DEK, and so the tenant.
+    /// It may also write if the row is absent, or begins with the same [`HEAD_LEN`](crate::data_keys::HEAD_LEN) bytes
+    /// as its old ones. Those name the DEK, and so the tenant.
     ///
     /// # Examples
     ///

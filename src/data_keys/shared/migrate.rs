@@ -16,9 +16,10 @@ impl<D: Database> SharedKeys<D> {
     /// ones open. `tenant_of` gets a row's label and id, and returns the id of its tenant, if it has one. A sealed row keeps
     /// its owner: see [`SharedKeys::move_to_tenants`].
     ///
-    /// It first tries all unsealed rows. If some of a label open, but fewer than one in twenty, that looks like a wrong key
-    /// of a cipher without authentication. It then seals nothing, and lists those rows with [`DataKeysError::NoRowOpens`].
-    /// If you are sure of the key, seal each with [`SharedKeys::get`] and [`SharedKeys::put`].
+    /// It first tries all unsealed rows. If some of a label open, but fewer than one in twenty, that looks like a wrong
+    /// key of a cipher without authentication. It then seals nothing, and lists those rows with
+    /// [`DataKeysError::NoRowOpens`]. If you are sure of the key, seal each with [`SharedKeys::get`] and
+    /// [`SharedKeys::put`].
     ///
     /// # Examples
     ///

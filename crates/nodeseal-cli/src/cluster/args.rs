@@ -194,8 +194,8 @@ pub(crate) enum Audit {
     },
     /// Moves a corrupted audit file aside and starts a new one. Also accepts a log that was rolled back.
     ///
-    /// The earlier history is given up for good: `plan leak` assumes the worst for that time. So a file that verifies and fits
-    /// the log is refused. --data-dir may also be the stopped node of a program that embeds nodeseal.
+    /// The earlier history is given up for good: `plan leak` assumes the worst for that time. So a file that verifies
+    /// and fits the log is refused. --data-dir may also be the stopped node of a program that embeds nodeseal.
     Restart {
         #[command(flatten)]
         data: Data,

@@ -22,7 +22,8 @@ const GRACE: Duration = Duration::from_millis(250);
 /// The rights of a file's group and of all other users.
 const OTHERS: u32 = 0o077;
 
-/// Writes to standard output: durably to a file that only its owner can read, and to a pipe so that the reader has taken it.
+/// Writes to standard output: durably to a file that only its owner can read, and to a pipe so that the reader has
+/// taken it.
 pub(super) fn write(line: &[u8]) -> Result<()> {
     let failed = || Failure::io(Path::new("standard output"));
     let mut out = io::stdout().as_fd().try_clone_to_owned().map(File::from).map_err(failed())?;

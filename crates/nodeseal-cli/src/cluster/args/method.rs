@@ -24,7 +24,8 @@ pub(crate) enum UnlockMethod {
         #[command(flatten)]
         data: Data,
     },
-    /// Opens the key file with each method. Exits with code 3 if one fails, or is still under a previous key of its device.
+    /// Opens the key file with each method. Exits with code 3 if one fails, or is still under a previous key of its
+    /// device.
     Test {
         /// The methods. Defaults to all.
         #[arg(value_name = "NAME")]

@@ -156,7 +156,7 @@ fn test(names: Vec<String>, retry_pin: bool, data: &Data) -> Result<ExitCode> {
             if link::is_stale(&files.keys, device) {
                 return Err(
                     "stale, so keep the device's previous key: let the method unlock a change \
-                            such as `payload-key rotate`, or remove it and add it again"
+                     such as `payload-key rotate`, or remove it and add it again"
                         .to_owned(),
                 );
             }
