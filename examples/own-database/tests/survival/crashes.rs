@@ -96,7 +96,12 @@ fn a_destruction_after_unsynced_overwrites_loses_no_row() {
 
 #[test]
 fn a_destruction_after_unsynced_deletes_loses_no_row() {
-    destroy_after_unsynced(|node| (0..ROWS).for_each(|n| node.delete(&id(n))), ROWS);
+    let delete = |node: &mut Announcer| {
+        (1..ROWS).for_each(|n| node.delete(&id(n)));
+        // An empty census destroys nothing.
+        node.put(&id(0), "second");
+    };
+    destroy_after_unsynced(delete, ROWS);
 }
 
 #[test]

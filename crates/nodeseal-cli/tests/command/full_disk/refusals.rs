@@ -26,7 +26,7 @@ fn init_keeps_a_store_that_it_cannot_list() {
     let made = Made::new();
     copy(&made.path("base/data"), &made.path("base/new"));
     for step in 1..=4 {
-        made.refused("init", "getdents64", step, |what| {
+        made.refused("init --no-lock", "getdents64", step, |what| {
             assert!(!made.path("copy/new/init.unfinished").exists(), "{what}");
             assert!(made.path("copy/new/keys/node.keys").exists(), "{what}");
         });
