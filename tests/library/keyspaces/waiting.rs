@@ -124,7 +124,9 @@ fn a_run_waits_for_the_callers_rows_and_then_a_limited_time_for_their_guards() {
         let (one, cells) =
             (store(&disk, &keyring, "one"), keyring.keyspace("mine").unwrap().cells());
         let seal = || cells.seal("table", b"row", b"value").unwrap();
-        let row = Arc::new(Mutex::new(seal().bytes().to_vec()));
+        let first = seal();
+        let row = Arc::new(Mutex::new(first.bytes().to_vec()));
+        first.durable();
         let _ = keyring.rotate_dek(Reason::Requested).unwrap();
         let (shown, mut kept) = (Arc::clone(&row), None);
         let show = move |it: &mut Sweep| it.see(&shown.lock().unwrap()).map(|()| it.shown("mine"));
