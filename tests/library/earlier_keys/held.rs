@@ -13,7 +13,7 @@ use nodeseal::seal::{Era, Log, LogId, LogState, RECORD_OVERHEAD, STREAM_HEADER_L
 use nodeseal::secret::SecretKey;
 use nodeseal::store::{Options, StoreBackup};
 use nodeseal::upgrade::{EarlierKeys, KeyFileUpgrade};
-use nodeseal::{Error, Keyring, Misuse, Protection, Protector, Reason, Store};
+use nodeseal::{Error, Keyring, Misuse, NodeDir, Protection, Protector, Reason, Store};
 
 use super::convert::{assert_whole, at, disk_with, with};
 use super::{case, files, key, me};
@@ -270,7 +270,7 @@ fn a_backup_does_not_have_them() {
 }
 
 #[test]
-fn removing_or_replacing_a_provider_exposes_them() {
+fn removing_or_replacing_a_provider_exposes_them_but_its_daily_renewal_does_not() {
     struct Plain;
     impl Provider for Plain {
         fn wrap(&self, _: &[u8], secret: &SecretKey) -> Result<Vec<u8>, WayError> {
@@ -287,7 +287,10 @@ fn removing_or_replacing_a_provider_exposes_them() {
         let keyring = with(&key(1)).run(&dir, &me()).unwrap();
         let (provider, within): (Arc<dyn Provider>, _) = (Arc::new(Plain), Duration::from_secs(60));
         keyring.add_provider("tpm", &provider, within).unwrap();
-        assert!(keyring.status().exposed().is_empty());
+        let slots = keyring.status().slots;
+        assert!(NodeDir::new(&dir, me(), drop).provider("tpm", provider.clone()).check(&keyring));
+        sweep(&keyring);
+        assert!(keyring.status().slots != slots && keyring.status().exposed().is_empty());
         if removes {
             keyring.remove_slots(|slot| slot.kind == SlotKind::Provider).unwrap();
         } else {

@@ -39,13 +39,23 @@ fn turn_off(cluster: &Cluster) -> Request {
 
 #[test]
 fn no_command_removes_the_lock_silently() {
-    for (line, followed) in
-        [("node add w1", false), ("node add w1", true), ("payload-key rotate", true)]
-    {
+    for (line, followed) in [
+        ("node add w1", false),
+        ("node add w1", true),
+        ("payload-key rotate", true),
+        ("audit restart", false),
+    ] {
         let place = interrupted(turn_off, followed);
         assert_eq!(place.code("secret ls"), 3);
-        let said = place.messages(&format!("{line} --unlock-key-file key"));
-        assert_eq!(said, place.messages(&line.replace("w1", "w2")) + 1, "{line}");
+        let messages = |line: &str| {
+            // An intact audit file is not restarted.
+            if line.starts_with("audit") {
+                std::fs::remove_file(place.path("data/audit.log.end")).unwrap();
+            }
+            place.messages(line)
+        };
+        let said = messages(&format!("{line} --unlock-key-file key"));
+        assert_eq!(said, messages(&line.replace("w1", "w2")) + 1, "{line}");
     }
 }
 
