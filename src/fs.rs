@@ -253,6 +253,18 @@ pub trait Fs: fmt::Debug + Send + Sync {
         Ok(false)
     }
 
+    /// Returns the bytes that are free on the file system of `dir`, or `None` if that is unknown, as by default. A raft
+    /// manager purges its log before they run out, so a file system that wraps another should forward this method.
+    /// [`RealFs`] knows them on Linux, with the feature `cluster`.
+    ///
+    /// # Errors
+    ///
+    /// Returns any I/O error.
+    fn available(&self, dir: &Path) -> io::Result<Option<u64>> {
+        let _ = dir;
+        Ok(None)
+    }
+
     /// Opens a directory so that it can be polled for name changes. Returns `None` if the file
     /// system does not support this.
     ///

@@ -47,6 +47,13 @@ fn names(dir: &Path, wanted: fn(fs::FileType) -> bool) -> io::Result<Vec<OsStrin
 }
 
 impl Fs for RealFs {
+    #[cfg(all(target_os = "linux", feature = "cluster"))]
+    fn available(&self, dir: &Path) -> io::Result<Option<u64>> {
+        let it = rustix::fs::statvfs(dir)?;
+        // A file system without a size, such as ramfs, reports zeros.
+        Ok((it.f_blocks > 0).then(|| it.f_bavail.saturating_mul(it.f_frsize)))
+    }
+
     fn create_new(&self, path: &Path) -> io::Result<Box<dyn File>> {
         Ok(Box::new(RealFile(create_new(path)?)))
     }

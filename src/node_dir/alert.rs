@@ -89,6 +89,13 @@ pub enum Alert {
         /// The number of commands since the last such alert.
         count: u64,
     },
+    /// Raft waits for disk space or a file descriptor, and continues by itself once it has them.
+    Shortage(io::Error),
+    /// This node's types do not read what the leader has sent, so it has refused that. It stays behind until it runs a
+    /// program that reads those entries.
+    EntriesRefused(io::Error),
+    /// This node led, but its disk was much slower than a majority's, so it has asked another node to take over.
+    DiskSlow,
 }
 
 impl fmt::Display for Alert {
@@ -131,6 +138,16 @@ impl fmt::Display for Alert {
                 "key commands that no manager has made were dropped, {count} in all: find the client that \
                  sends them, and check that forwarded commands go to `write_as_leader`"
             ),
+            Self::Shortage(error) => {
+                write!(f, "raft waits for disk space or a file descriptor, so free some: {error}")
+            }
+            Self::EntriesRefused(error) => write!(
+                f,
+                "this node refuses what the leader sends, so run the leader's version of the program here: {error}"
+            ),
+            Self::DiskSlow => f.write_str(
+                "this node's disk is much slower than the others', so it hands the lead over: check the disk",
+            ),
             Self::Healed { file } => write!(
                 f,
                 "{} was damaged or missing, but its other copy is intact, so nothing was lost: check \
@@ -149,10 +166,14 @@ impl std::error::Error for Alert {
             | Self::Drill { error, .. }
             | Self::Renewal { error, .. } => error.source(),
             Self::Anchor(error) | Self::Rotation(error) => error.source(),
-            Self::Maintenance(error) | Self::Stopped(error) => error.source(),
+            Self::Maintenance(error)
+            | Self::Stopped(error)
+            | Self::Shortage(error)
+            | Self::EntriesRefused(error) => error.source(),
             Self::Exposed { .. }
             | Self::Stale { .. }
             | Self::Unlocked
+            | Self::DiskSlow
             | Self::Healed { .. }
             | Self::KeyCommandDropped { .. } => None,
         }

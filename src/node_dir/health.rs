@@ -17,8 +17,11 @@ use super::problem::Problem;
 /// | `raft_stopped` | [`Alert::Stopped`] | [needs a restart](Health::needs_restart) |
 /// | `write_failed` | the log or the key file is [poisoned](crate::Error::Poisoned) | needs a restart |
 /// | `closed` | the node is locked, starting or stopped | not [ready](Health::is_ready) |
+/// | `shortage` | [`Alert::Shortage`] | not ready |
 /// | `stalled` | a write, an fsync or raft has been held up for 30 seconds | not ready |
 /// | `no_leader` | a manager knows no leader, as in an election; or for three election timeouts, it has not heard from its leader, or as the leader from a majority | not ready |
+/// | `entries_refused` | [`Alert::EntriesRefused`] | not ready |
+/// | `catching_up` | a manager has not yet applied what the cluster had committed at its start | not ready |
 /// | `disk_full` | a call of the log has found the disk full, and nothing was written since | none |
 /// | `autolock_off` | [`Alert::Unlocked`] | none |
 /// | `provider_failed` | [`Alert::Waiting`] or [`Alert::Drill`] | none |
@@ -41,6 +44,8 @@ use super::problem::Problem;
 /// ```
 ///
 /// [`Alert::Stopped`]: crate::Alert::Stopped
+/// [`Alert::Shortage`]: crate::Alert::Shortage
+/// [`Alert::EntriesRefused`]: crate::Alert::EntriesRefused
 /// [`Alert::Unlocked`]: crate::Alert::Unlocked
 /// [`Alert::Waiting`]: crate::Alert::Waiting
 /// [`Alert::Drill`]: crate::Alert::Drill
@@ -92,9 +97,10 @@ impl Health {
     /// Returns `true` if the node can take requests. Use it for a readiness probe or a load balancer.
     /// [`NodeDir::health`] has an example.
     ///
-    /// A follower is ready if it hears from a leader, even if it is behind or that leader has lost its majority. If
-    /// openraft's heartbeats are off, one message since the start is enough. A follower whose directory is an older copy is not
-    /// ready if the adapter notices that, which only the one for openraft 0.10 can.
+    /// A manager is ready once it has applied what the cluster had committed at its start. From then on, a follower is ready
+    /// if it hears from a leader, even if it falls behind or that leader has lost its majority. If openraft's heartbeats are
+    /// off, one message since the start is enough. A follower whose directory is an older copy is not ready if it cannot catch
+    /// up.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         !self.problems.iter().any(|(kind, _)| kind.prevents_requests())

@@ -14,6 +14,7 @@ type Metric = [&'static str; 2];
 
 const READY: Metric = ["nodeseal_ready", "1 if the node can take requests."];
 const NEEDS_RESTART: Metric = ["nodeseal_needs_restart", "1 if only a restart helps the node."];
+const STARTED: Metric = ["nodeseal_start_timestamp_seconds", "When the node's latest start began."];
 const PROBLEM: Metric = ["nodeseal_problem", "1 while the node has this problem."];
 const PROVIDER: Metric =
     ["nodeseal_provider_can_unlock", "1 if this provider passed its latest test."];
@@ -22,6 +23,9 @@ const HEALED: Metric =
 const MEMORY: Metric =
     ["nodeseal_secret_memory_bytes", "Memory of the process that holds keys and secrets."];
 const PENDING: Metric = ["nodeseal_pending_actions", "Steps that are left for an operator."];
+const LEAK: Metric =
+    ["nodeseal_leak_unfinished", "1 while something that a leak has exposed is still in use."];
+const MEMBERS: Metric = ["nodeseal_raft_members", "Voters and learners that this manager knows."];
 const DEK: Metric = [
     "nodeseal_active_dek_created_timestamp_seconds",
     "When the active data encryption key was made.",
@@ -66,6 +70,7 @@ pub(super) fn samples(record: &Record, problems: &[(Problem, String)]) -> Vec<Sa
     let mut all = vec![
         Sample::new(READY, !has(&Problem::prevents_requests)),
         Sample::new(NEEDS_RESTART, has(&Problem::needs_restart)),
+        Sample::new(STARTED, record.started_at.seconds()),
     ];
     // A 0 for the recovery key ends its alert, so only a node that knows may send one.
     let is_known =
@@ -90,6 +95,9 @@ pub(super) fn samples(record: &Record, problems: &[(Problem, String)]) -> Vec<Sa
         all.push(Sample::new(MEMORY, wide(bytes)).with("protection", label));
     }
     all.extend(record.pending().map(|actions| Sample::new(PENDING, wide(actions.len()))));
+    all.extend(record.has_open_leak().map(|has| Sample::new(LEAK, has)));
+    let members = record.open().and(record.manager.as_ref()).and_then(|it| it.members);
+    all.extend(members.map(|count| Sample::new(MEMBERS, wide(count))));
     all.extend(record.open().into_iter().flat_map(of_files));
     all
 }

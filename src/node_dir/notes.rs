@@ -25,6 +25,31 @@ impl NodeDir {
         self.note(|it| it.manager.get_or_insert_default().has_leader = Some((Instant::now(), has)));
     }
 
+    /// Records whether the manager still lacks what was committed before its start. It is public for `nodeseal-raft`.
+    #[doc(hidden)]
+    pub fn note_catching_up(&self, is: bool) {
+        self.note(|it| it.manager.get_or_insert_default().is_catching_up = is);
+    }
+
+    /// Records the number of the raft group's members, and whether the cluster has not finished a leak. It is public for
+    /// `nodeseal-raft`.
+    #[doc(hidden)]
+    pub fn note_cluster(&self, members: Option<usize>, has_open_leak: bool) {
+        self.note(|it| {
+            let manager = it.manager.get_or_insert_default();
+            (manager.members, manager.has_open_leak) = (members, has_open_leak);
+        });
+    }
+
+    /// Records the alerts for a shortage and for refused entries, while they last. It is public for `nodeseal-raft`.
+    #[doc(hidden)]
+    pub fn note_hindrances(&self, shortage: Option<&Alert>, refusal: Option<&Alert>) {
+        self.note(|record| {
+            record.set(Problem::Shortage, shortage);
+            record.set(Problem::EntriesRefused, refusal);
+        });
+    }
+
     /// Records the texts of the manager's duties. The one that asks for a recovery key is apart, because no change is
     /// unfinished then. It is public for `nodeseal-raft`.
     #[doc(hidden)]
@@ -51,6 +76,7 @@ impl NodeDir {
             record.manager = Some(ManagerLook::default());
             record.set(Problem::RaftStopped, death);
         });
+        self.note_hindrances(None, None);
     }
 
     pub(super) fn record(&self) -> MutexGuard<'_, Record> {
@@ -105,12 +131,13 @@ impl NodeDir {
     pub(super) fn look(&self, store: &Store, handles: Handles) {
         let (keys, is_autolock_off) =
             (store.keyring().status(), self.would_refuse(store.keyring()));
-        let vitals = store.vitals();
+        let (vitals, has_leaked) = (store.vitals(), store.keyring().lock_record().leaked() > 0);
         self.note(|record| {
             let is_same = |last: &&Look| vitals.is_busy && last.vitals.syncs == vitals.syncs;
             let moved_at =
                 record.look.as_ref().filter(is_same).map_or_else(Instant::now, |it| it.moved_at);
-            record.look = Some(Look { handles, keys, vitals, is_autolock_off, moved_at });
+            record.look =
+                Some(Look { handles, keys, vitals, is_autolock_off, has_leaked, moved_at });
         });
     }
 }

@@ -1,13 +1,16 @@
 //! The things that can be wrong with a node, and what each means for its probes.
 
-/// A kind of problem. The gravest comes first.
+/// A kind of problem. The gravest comes first, and each one before `DiskFull` keeps the node from taking requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Problem {
     RaftStopped,
     WriteFailed,
     Closed,
+    Shortage,
     Stalled,
     NoLeader,
+    EntriesRefused,
+    CatchingUp,
     DiskFull,
     AutolockOff,
     ProviderFailed,
@@ -21,12 +24,15 @@ pub(super) enum Problem {
 
 impl Problem {
     /// Each kind with its label, in the order of the variants.
-    pub(super) const ALL: [(Self, &str); 14] = [
+    pub(super) const ALL: [(Self, &str); 17] = [
         (Self::RaftStopped, "raft_stopped"),
         (Self::WriteFailed, "write_failed"),
         (Self::Closed, "closed"),
+        (Self::Shortage, "shortage"),
         (Self::Stalled, "stalled"),
         (Self::NoLeader, "no_leader"),
+        (Self::EntriesRefused, "entries_refused"),
+        (Self::CatchingUp, "catching_up"),
         (Self::DiskFull, "disk_full"),
         (Self::AutolockOff, "autolock_off"),
         (Self::ProviderFailed, "provider_failed"),
@@ -47,6 +53,6 @@ impl Problem {
     }
 
     pub(super) const fn prevents_requests(self) -> bool {
-        self.needs_restart() || matches!(self, Self::Closed | Self::Stalled | Self::NoLeader)
+        (self as usize) < Self::DiskFull as usize
     }
 }

@@ -7,6 +7,7 @@ use super::alert::Alert;
 use super::problem::Problem;
 use crate::keyring::{Status, WayError};
 use crate::store::{Handles, Vitals};
+use crate::time::Time;
 
 const CLOSED: &str = "the node is locked, starting or stopped";
 const STALLED: &str =
@@ -14,6 +15,8 @@ const STALLED: &str =
 const NO_LEADER: &str = "this node hears from no leader, or leads without a majority: start and unlock a \
      majority of the nodes, and check the network, that this node is a member, and that its directory is no \
      older copy";
+const CATCHING_UP: &str = "this node has not yet applied what the cluster had committed at its start: wait, and \
+     check that it can reach the leader";
 const DISK_FULL: &str = "the latest write found the disk full: free some space";
 const WRITE_FAILED: &str = "the log or the key file cannot be written after a failure: check the disk, \
      and restart the node";
@@ -24,6 +27,8 @@ pub(super) struct Record {
     /// It changes with each start, so that the timers of an earlier one write nothing here.
     pub(super) run: u64,
     pub(super) healed: u64,
+    /// When the node was described, or was last started again.
+    pub(super) started_at: Time,
     /// The alerts whose next attempt has not succeeded, except for the providers'.
     pub(super) failures: BTreeMap<Problem, String>,
     /// Each provider's latest test, by its name and its rank among those of that name.
@@ -47,6 +52,8 @@ pub(super) struct Look {
     pub(super) keys: Status,
     pub(super) vitals: Vitals,
     pub(super) is_autolock_off: bool,
+    /// The key file has followed a leak, at any time.
+    pub(super) has_leaked: bool,
     /// The last look at which the log was not waiting for the disk.
     pub(super) moved_at: Instant,
 }
@@ -58,6 +65,9 @@ pub(super) struct ManagerLook {
     pub(super) duties: Option<(Instant, Vec<String>)>,
     /// The text of the duty that asks for a recovery key.
     pub(super) enroll: Option<String>,
+    pub(super) is_catching_up: bool,
+    pub(super) members: Option<usize>,
+    pub(super) has_open_leak: bool,
 }
 
 impl Test {
@@ -78,9 +88,14 @@ impl Test {
 }
 
 impl Record {
-    /// Forgets all but the counter.
+    pub(super) fn new() -> Self {
+        Self { started_at: Time::now(), ..Self::default() }
+    }
+
+    /// Forgets all but the counter. The first start keeps its time, so that it counts once.
     pub(super) fn begin_run(&mut self) {
-        *self = Self { run: self.run + 1, healed: self.healed, ..Self::default() };
+        let started_at = if self.look.is_some() { Time::now() } else { self.started_at };
+        *self = Self { run: self.run + 1, healed: self.healed, started_at, ..Self::default() };
     }
 
     pub(super) fn set(&mut self, kind: Problem, failure: Option<&Alert>) {
@@ -125,6 +140,13 @@ impl Record {
         Some(confirm.into_iter().chain(exposed.iter().map(ToString::to_string)).collect())
     }
 
+    /// Returns whether something that a leak has exposed is still in use, or `None` while that is unknown.
+    pub(super) fn has_open_leak(&self) -> Option<bool> {
+        let look = self.pending().and(self.open())?;
+        let own = look.has_leaked && !look.keys.slots.is_empty() && !look.keys.exposed().is_empty();
+        Some(own || self.manager.as_ref().is_some_and(|it| it.has_open_leak))
+    }
+
     /// Returns `true` while a manager lists the cluster's duties.
     pub(super) fn knows_duties(&self) -> bool {
         self.open().and(self.manager.as_ref()).is_some_and(|it| it.duties.is_some())
@@ -139,11 +161,14 @@ impl Record {
         let times = [open.map(|it| it.moved_at), leader.map(|it| it.0), duties.map(|it| it.0)];
         let is_stalled = times.iter().flatten().any(|at| at.elapsed() >= patience);
         let is_poisoned = |look: &Look| look.keys.poisoned || look.vitals.is_poisoned;
+        let is_catching_up =
+            leader.is_some_and(|(_, has)| has) && manager.is_some_and(|it| it.is_catching_up);
         let states = [
             (self.look.as_ref().is_some_and(is_poisoned), Problem::WriteFailed, WRITE_FAILED),
             (!is_running, Problem::Closed, CLOSED),
             (open.is_some() && is_stalled, Problem::Stalled, STALLED),
             (is_running && leader.is_some_and(|(_, has)| !has), Problem::NoLeader, NO_LEADER),
+            (is_running && is_catching_up, Problem::CatchingUp, CATCHING_UP),
             (open.is_some_and(|look| look.vitals.is_full), Problem::DiskFull, DISK_FULL),
         ];
         let states = states.into_iter().filter(|it| it.0).map(|(_, kind, why)| (kind, why.into()));

@@ -83,6 +83,8 @@ where
     ///   periodically, and for [`Duty::Maintain`]. **Otherwise the node does not follow a new unlock key or a leak.**
     /// - Watch openraft and [`Manager::duties`]. This manager raises no alert, and [`NodeDir::health`](nodeseal::NodeDir::health)
     ///   does not see it.
+    /// - Give the disk room for `max_in_snapshot_log_to_keep` entries and those between two snapshots, because only their number
+    ///   bounds the log. On a full disk, the node waits until you free some space.
     /// - Rotate the DEK by age, test the providers and raise the anchor, unless the store came from
     ///   [`NodeDir::open`](nodeseal::NodeDir::open).
     ///
@@ -117,7 +119,7 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     #[doc(hidden)]
     #[must_use]
     pub fn new(raft: Raft<C>, replica: AsyncReplica, network: F) -> Self {
-        replica.guard_log(raft.metrics().borrow().id.clone());
+        replica.manage_log(raft.metrics().borrow().id.clone());
         Self { shared: Shared::new(Openraft { raft, network }, replica) }
     }
 
@@ -256,6 +258,8 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     /// Stops openraft and the maintenance, and records the audit file's position. The locks of the store, the key file
     /// and the audit file are released soon afterward. Opening them
     /// again in this process [waits for that](nodeseal_raft::Log).
+    ///
+    /// Use this call in place of openraft's `shutdown`, which does not end a wait for disk space.
     ///
     /// These also keep the files after this call has returned `Ok`, so opening them can still fail:
     ///

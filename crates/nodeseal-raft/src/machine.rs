@@ -30,6 +30,7 @@ pub use crate::command::{ClusterCommand, ClusterOutcome};
 use crate::diverged::diverged;
 use crate::format::{Entry, LogId, Membership, Payload, SnapshotMeta};
 use crate::snapshot::Check;
+use crate::threads::is_full;
 use crate::{Data, Log, NodeId, Snapshot, SnapshotReader, Snapshots, Transfer};
 
 /// Starts a new audit file on a stopped node, replacing one that is corrupted, missing, or ahead of
@@ -268,26 +269,25 @@ impl<N: NodeId, M: Data> SnapshotBuilder<N, M> {
     /// Builds the snapshot, and records the audit file's position. Returns the snapshot that the
     /// store then holds.
     ///
-    /// If the disk is too full for it, that is the previous one, or else one without content that covers nothing. An
-    /// error would stop the engine, although the log may have room for a revocation. The engine purges nothing, and
-    /// gets the same answer for a minute before another attempt is made.
+    /// Without the space or a file descriptor for it, that is the previous one, or else one without content that covers
+    /// nothing. An error would stop the engine, although the log may have room for a revocation. On a full disk, the engine
+    /// gets the same answer for a minute, or until a manager sees the free space change.
     ///
     /// # Errors
     ///
     /// Otherwise fails like [`Snapshots::build`].
     pub async fn build(self) -> io::Result<Snapshot<N, M>> {
-        use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
         let Self { replica, snapshots, covers, write } = self;
         let write = write.into_inner().unwrap_or_else(PoisonError::into_inner);
         if !replica.puts_off_snapshots() {
             let built = async {
+                let _work = replica.space().work();
                 replica.note_audit().await?;
                 snapshots.build(&covers, write).await
             };
             match built.await {
-                Err(e) if matches!(e.kind(), StorageFull | QuotaExceeded | FileTooLarge) => {
-                    replica.put_off_snapshots();
-                }
+                Err(error) if is_full(&error) => replica.put_off_snapshots(true),
+                Err(error) if replica.store().is_shortage(&error) => {}
                 built => return built,
             }
         }

@@ -3,11 +3,13 @@
 //! An adapter implements [`Consensus`], and offers a [`Manager`] on it under its engine's types.
 
 mod behind;
+mod bound;
 mod consensus;
 mod error;
 mod keys;
 mod members;
 mod own;
+mod slow_disk;
 mod timer;
 
 use core::future::Future;
@@ -15,14 +17,14 @@ use core::pin::pin;
 use std::io;
 use std::time::Duration;
 
-use futures_util::future::{Either, FutureExt, select};
+use futures_util::future::{Either, select};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use nodeseal::Keyring;
 use nodeseal::cluster::{Outcome, Request, Unopened};
 
-#[doc(hidden)]
-pub use consensus::silence_limit;
 pub use consensus::{Consensus, Written};
+#[doc(hidden)]
+pub use consensus::{Marks, silence_limit};
 pub use error::ManagerError;
 use members::Members;
 
@@ -40,6 +42,8 @@ const COMPACTION_PAUSES: usize = 100;
 const SNAPSHOT_PAUSES: usize = 1200;
 /// The number of pauses for which a stop waits for the engine's tasks, which may be amid a call to another node.
 const READER_PAUSES: usize = 20;
+/// The length up to which a key command, such as a revocation or a leak, never waits for room in the log.
+const SMALL: usize = 16 << 10;
 /// The number of consecutive refusals that races with other managers can explain.
 const OVERTAKEN: usize = 8;
 
@@ -137,13 +141,6 @@ impl<E: Consensus> Manager<E> {
         for _ in (0..READER_PAUSES).take_while(|_| self.replica.has_readers()) {
             self.engine.sleep(PAUSE).await;
         }
-    }
-
-    /// Awaits one of the application's writes until the deadline. It is public for the adapters.
-    #[doc(hidden)]
-    pub async fn within_deadline<T>(&self, write: impl Future<Output = T>) -> io::Result<T> {
-        let written = self.in_time(write.map(Ok)).await;
-        written.map_err(|unknown| io::Error::new(io::ErrorKind::TimedOut, unknown))
     }
 
     /// Proposes a change to the cluster. `by` names the requester, for the audit files.
@@ -341,6 +338,8 @@ impl<E: Consensus> Manager<E> {
         command: ClusterCommand,
         again: Again,
     ) -> Result<Option<ClusterOutcome>, ManagerError> {
+        let len = command.encoded().len();
+        let _admitted = if len > SMALL { Some(self.admit(len).await) } else { None };
         let written = match self.engine.write(command).await? {
             Written::Unknown if again == Again::IfUnknown => None,
             written => written.reply()?,

@@ -18,7 +18,7 @@ pub(crate) use reader::{current, header, state_len};
 pub use transfer::Transfer;
 
 use crate::format::{Encoding, HardState, LogId, SnapshotMeta, TypeCheck};
-use crate::threads::Threads;
+use crate::threads::{Space, Threads};
 use crate::{Data, NodeId, io_error, state, stream};
 use incoming::Incoming;
 use reader::Found;
@@ -121,12 +121,12 @@ impl Snapshots {
         write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static,
     ) -> io::Result<Snapshot<N, M>> {
         let (at, meta) = place(meta, Encoding::of(self.threads.store())?)?;
-        let coming = self.threads.coming();
+        let (coming, space) = (self.threads.coming(), Arc::clone(self.threads.space()));
         let built = self.threads.run(move |store| {
             let _coming = coming;
             let mut out = Counted { to: store.write_snapshot()?, len: 0 };
             write(&mut out).map_err(Error::Stream)?;
-            install(store, at, &meta, (out.to, out.len), None)
+            install((store, &space), at, &meta, (out.to, out.len), None)
         });
         self.snapshot(built.await?.map_err(io_error)?)
     }
@@ -154,12 +154,13 @@ impl Snapshots {
         data: Transfer,
         check: Option<Check>,
     ) -> io::Result<Snapshot<N, M>> {
-        let coming = self.threads.coming();
+        let (coming, space) = (self.threads.coming(), Arc::clone(self.threads.space()));
         let (at, meta) = place(meta, Encoding::of(self.threads.store())?)?;
         let source = data.into_source().await?;
         let installed = self.threads.run(move |store| {
             let written = source.into_writer(store);
-            let installed = written.and_then(|written| install(store, at, &meta, written, check));
+            let installed =
+                written.and_then(|written| install((store, &space), at, &meta, written, check));
             coming.installed(&installed);
             installed
         });
@@ -199,7 +200,7 @@ impl Snapshots {
     ///
     /// Returns an error if the store fails, and `InvalidData` for metadata of another format.
     pub async fn current<N: NodeId, M: Data>(&self) -> io::Result<Option<Snapshot<N, M>>> {
-        let found = self.threads.run(current).await?.map_err(io_error)?;
+        let found = self.threads.read(current).await?;
         found.map(|found| self.snapshot(found)).transpose()
     }
 
@@ -230,7 +231,7 @@ pub(crate) fn finish(
 
 /// Ends a snapshot and installs it, unless the store has one that covers more.
 fn install(
-    store: &Store,
+    (store, space): (&Store, &Space),
     at: SealedId,
     meta: &[u8],
     written: (SnapshotWriter, u64),
@@ -244,7 +245,7 @@ fn install(
             return reader::open(snapshot.reader()?);
         }
         if let Some(check) = check {
-            check(&mut reader::open(snapshot.reader()?)?.1)?;
+            check(&mut reader::open(space.patience(store).blocking(|| snapshot.reader())?)?.1)?;
         }
         match store.install(snapshot, Change::new()) {
             // Another snapshot was installed in the meantime.
@@ -252,7 +253,8 @@ fn install(
             installed => installed?,
         }
     }
-    current(store)?.ok_or_else(|| stream("the snapshot that was installed is gone"))
+    let installed = space.patience(store).blocking(|| current(store))?;
+    installed.ok_or_else(|| stream("the snapshot that was installed is gone"))
 }
 
 /// Purges a log that does not lead up to the store's snapshot. openraft does so at its start only if

@@ -3,13 +3,14 @@
 //! Nothing else here knows how changes are queued and made durable.
 
 mod appends;
+mod space;
 mod turns;
 mod writer;
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures_channel::oneshot;
@@ -19,6 +20,7 @@ use nodeseal::{Error, Store};
 
 use crate::guard::Guard;
 use appends::Appends;
+pub(crate) use space::{Admitted, Patience, Space, is_full};
 pub(crate) use turns::Turns;
 use writer::Writer;
 pub(crate) use writer::{Coming, Done};
@@ -53,6 +55,7 @@ struct Shared {
     writer: Writer,
     appends: Appends,
     readers: Arc<()>,
+    space: Arc<Space>,
     /// A state machine has asked for the store's snapshots.
     has_snapshots: AtomicBool,
     guard: OnceLock<Guard>,
@@ -77,12 +80,36 @@ impl Threads {
         store.closes_late();
         let writer = Writer::new(store.clone());
         let (appends, readers, has_snapshots, guard) = Default::default();
-        let shared = Shared { store, writer, appends, readers, has_snapshots, guard, gone: None };
+        let space = Arc::new(Space::new());
+        let shared =
+            Shared { store, writer, appends, readers, space, has_snapshots, guard, gone: None };
         Self { shared: Arc::new(shared) }
     }
 
     pub(crate) fn guard(&self) -> &OnceLock<Guard> {
         &self.shared.guard
+    }
+
+    pub(crate) fn space(&self) -> &Arc<Space> {
+        &self.shared.space
+    }
+
+    pub(crate) fn patience(&self) -> Patience<'_> {
+        self.space().patience(self.store())
+    }
+
+    /// Returns a callback for one attempt. It passes the result on, unless the change was refused and is made again.
+    pub(crate) fn unless_repeated(&self, done: &Arc<Mutex<Option<Done>>>) -> Done {
+        // The store may close as soon as a change is durable.
+        let (shared, done) = (Arc::downgrade(&self.shared), Arc::clone(done));
+        Box::new(move |result| {
+            let repeats =
+                |error| shared.upgrade().is_some_and(|it| it.space.repeats(&it.store, error));
+            if !result.as_ref().is_err_and(repeats) {
+                let done = done.lock().unwrap_or_else(PoisonError::into_inner).take();
+                done.into_iter().zip([result]).for_each(|(done, result)| done(result));
+            }
+        })
     }
 
     pub(crate) fn use_for_snapshots(&self) {
@@ -128,6 +155,21 @@ impl Threads {
         self.start(job).await.map_err(|_| panicked())
     }
 
+    /// Like [`Threads::run`], for a job that only reads, and so can wait out a shortage.
+    pub(crate) async fn read<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&Store) -> Result<T, Error> + Clone + Send + 'static,
+    ) -> io::Result<T> {
+        let mut patience = self.patience();
+        loop {
+            let error = match self.run(job.clone()).await? {
+                Ok(read) => return Ok(read),
+                Err(error) => error.into(),
+            };
+            patience.after(error).await?;
+        }
+    }
+
     /// Drops something whose files are closed or removed with it.
     pub(crate) fn dispose<T: Send + 'static>(&self, thing: T) {
         self.shared.store.run(move |_| drop(thing));
@@ -161,7 +203,16 @@ impl Threads {
         if self.store().state().sequence <= self.store().anchor().sequence {
             return Ok(());
         }
-        self.write_durably(Box::new(|_| Ok(Change::new())), false).await
+        self.sync().await
+    }
+
+    /// Makes all that is written durable, and waits out a shortage for that.
+    pub(crate) async fn sync(&self) -> io::Result<()> {
+        let mut patience = self.patience();
+        while let Err(error) = self.write_durably(Box::new(|_| Ok(Change::new())), false).await {
+            patience.after(error).await?;
+        }
+        Ok(())
     }
 
     /// Writes a change and waits until it is durable.

@@ -320,7 +320,9 @@ impl<D: Driver> Scenario<D> {
         for _ in 0..ROUNDS {
             let first = |id: &u64| self.driver.duties(*id).unwrap().into_iter().next();
             duties = self.running.iter().filter_map(first).collect();
-            let waits = |duty: &&Duty| matches!(duty, Duty::Maintain | Duty::AwaitManagers(_));
+            let waits = |duty: &&Duty| {
+                matches!(duty, Duty::Maintain | Duty::AwaitManagers(_) | Duty::AwaitActions(_))
+            };
             match duties.iter().find(|duty| !waits(duty)) {
                 None if duties.is_empty() => return,
                 None => self.step("maintain", Self::settle),

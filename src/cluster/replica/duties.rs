@@ -40,8 +40,8 @@ pub enum Duty {
     /// It also follows a change that began while a manager had not followed the previous one. That manager may store the new
     /// lock record under a DEK that an old key opens. Rotate once all managers have caught up.
     ChangeUnlockKey,
-    /// These other managers have outdated or exposed keys. Start them and see to their duties, or remove them. After a
-    /// leak, new secrets are sealed under the leaked payload key until then.
+    /// These other managers are silent: they have not reported since the latest key change. One that runs does so within
+    /// a minute, so start those that are down. After a leak, new secrets are sealed under the leaked payload key until then.
     ///
     /// If a manager is gone for good, remove it from the raft group, and [evict](crate::cluster::KeyIntent::evict) it. Two
     /// cases need no eviction:
@@ -59,6 +59,9 @@ pub enum Duty {
     /// The audit file or its end mark was moved or emptied, so the next opening would fail. Move it back, or
     /// [restart the file](Replica::restart_audit).
     RestoreAudit,
+    /// These other managers have followed the latest key change, but have duties of their own left. Do those. If one is gone
+    /// for good, see [`Duty::AwaitManagers`].
+    AwaitActions(Vec<NodeId>),
 }
 
 impl fmt::Display for Duty {
@@ -86,7 +89,12 @@ impl fmt::Display for Duty {
             ),
             Self::Maintain => ("run this manager's maintenance", &[]),
             Self::AwaitManagers(nodes) => (
-                "see to the duties of these managers, and start or remove any that are down:",
+                "these managers have not reported since the latest key change, so start any that are down, \
+                 and remove only one that is gone for good:",
+                nodes,
+            ),
+            Self::AwaitActions(nodes) => (
+                "these managers have followed the key change, so do their own pending actions:",
                 nodes,
             ),
             Self::ChangeUnlockKey => ("change the unlock key once more", &[]),
@@ -178,7 +186,7 @@ impl Cluster {
         let is_exposed = is_followed && exposed.contains(&Exposed::UnlockKey);
         let is_stuck = !is_pending && (is_exposed || conflicts);
 
-        let lagging = self.awaited(me, is_locked);
+        let [silent, busy] = self.awaited(me, is_locked);
         let first = [
             (self.needs_next_incarnation(), Duty::BeginIncarnation),
             (newest.is_some_and(|card| self.has_leaked(card)), Duty::DeclareLeak),
@@ -203,7 +211,8 @@ impl Cluster {
         // These wait until this manager, like every other, is clean.
         let last = [
             (!is_stuck && task == Some(UnlockKeyTask::Change), Duty::ChangeUnlockKey),
-            (!lagging.is_empty(), Duty::AwaitManagers(lagging)),
+            (!silent.is_empty(), Duty::AwaitManagers(silent)),
+            (!busy.is_empty(), Duty::AwaitActions(busy)),
             (!cards.is_empty(), Duty::ReplaceNodeKeys(cards)),
             (self.lost_recovery_key().is_some(), Duty::EnrollRecoveryKey),
         ];
@@ -216,15 +225,33 @@ impl Cluster {
         all.filter_map(|(is_due, duty)| is_due.then_some(duty)).collect()
     }
 
-    /// Returns the other managers that lag for another reason than the cluster's recovery key.
-    fn awaited(&self, me: &NodeId, is_locked: bool) -> Vec<NodeId> {
+    /// Returns the other managers that are silent, and those that lag for another reason than the cluster's recovery key.
+    fn awaited(&self, me: &NodeId, is_locked: bool) -> [Vec<NodeId>; 2] {
         let wanted = self.keys.lock.as_ref().map_or(0, |lock| lock.version());
-        let lags = |keys: KeyReport| {
-            let exposed = !keys.locked || keys.exposed && !self.keys.recovery_exposed;
-            keys.kek_version < wanted || is_locked && exposed
-        };
-        let others = self.nodes.values().filter(|node| node.id != *me);
-        others.filter(|node| node.keys.is_some_and(lags)).map(|node| node.id.clone()).collect()
+        let [mut silent, mut busy] = [Vec::new(), Vec::new()];
+        for node in self.nodes.values().filter(|node| node.id != *me) {
+            let Some(keys) = node.keys else { continue };
+            if keys.kek_version < wanted {
+                silent.push(node.id.clone());
+            } else if is_locked && (!keys.locked || keys.exposed && !self.keys.recovery_exposed) {
+                busy.push(node.id.clone());
+            }
+        }
+        [silent, busy]
+    }
+
+    /// Returns `true` if a leak was declared, and a key that it has exposed is still in use. It is public for `nodeseal-raft`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_open_leak(&self) -> bool {
+        let lock = self.keys.lock.as_ref().filter(|lock| lock.is_locked());
+        let leaked = lock.map_or(0, |lock| lock.leaked());
+        let mut reports = self.nodes.values().filter_map(|node| node.keys);
+        leaked > 0
+            && (self.keys.lock_exposed
+                || self.keys.recovery_exposed
+                || !self.leaked_cards().is_empty()
+                || reports.any(|keys| keys.exposed || keys.kek_version < leaked))
     }
 
     fn needs_maintenance(&self, me: &NodeId, keys: &Status) -> bool {

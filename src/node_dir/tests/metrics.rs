@@ -11,11 +11,15 @@ use crate::time::Time;
 /// Every series, with its type. **Add lines, but change none**: dashboards depend on them.
 const RELEASED: &str = r#"gauge nodeseal_ready
 gauge nodeseal_needs_restart
+gauge nodeseal_start_timestamp_seconds
 gauge nodeseal_problem{kind="raft_stopped"}
 gauge nodeseal_problem{kind="write_failed"}
 gauge nodeseal_problem{kind="closed"}
+gauge nodeseal_problem{kind="shortage"}
 gauge nodeseal_problem{kind="stalled"}
 gauge nodeseal_problem{kind="no_leader"}
+gauge nodeseal_problem{kind="entries_refused"}
+gauge nodeseal_problem{kind="catching_up"}
 gauge nodeseal_problem{kind="disk_full"}
 gauge nodeseal_problem{kind="autolock_off"}
 gauge nodeseal_problem{kind="provider_failed"}
@@ -30,6 +34,7 @@ gauge nodeseal_secret_memory_bytes{protection="locked"}
 gauge nodeseal_secret_memory_bytes{protection="swappable"}
 gauge nodeseal_secret_memory_bytes{protection="ordinary"}
 gauge nodeseal_pending_actions
+gauge nodeseal_leak_unfinished
 gauge nodeseal_active_dek_created_timestamp_seconds
 gauge nodeseal_retiring_deks
 gauge nodeseal_reseal_remaining_bytes
@@ -80,7 +85,9 @@ fn the_names_labels_and_types_are_the_released_ones_whatever_the_node_holds() {
 
 #[test]
 fn the_manual_and_the_rules_use_these_names_and_the_orchestrator_does_not() {
-    let all = names(RELEASED);
+    let mut all = names(RELEASED);
+    // Only a manager has it.
+    all.insert("nodeseal_raft_members");
     assert_eq!(names(&read("docs/book/src/operate/monitoring.md")), all);
     let (rules, runbook) =
         (read("monitoring/alerts.yml"), read("docs/book/src/operate/runbook.md"));
@@ -122,6 +129,25 @@ fn the_values_follow_the_keys_and_the_log() {
     is("reseal_remaining_bytes", "", store.stats().bytes_to_reseal);
     let _ = keyring.reconcile(&keyring.lock_record().with_pending(&key(3)).unwrap()).unwrap();
     is("pending_actions", "", 1);
+    is("leak_unfinished", "", 0);
+    leak(keyring);
+    is("leak_unfinished", "", 1);
+}
+
+#[test]
+fn only_a_further_start_changes_the_time_of_the_start() {
+    let (before, machine) = (Time::now(), Machine::empty().made());
+    let dir = machine.dir();
+    let described = dir.record().started_at;
+    assert!((before..=Time::now()).contains(&described));
+    let store = start(&dir, None).unwrap();
+    assert_eq!(dir.record().started_at, described);
+    drop(store);
+    let _store = start(&dir, None).unwrap();
+    let again = dir.record().started_at;
+    assert!(again > described);
+    let shown = value(&dir, "start_timestamp_seconds", "").unwrap();
+    assert_eq!(shown.to_string(), again.seconds().to_string());
 }
 
 /// Returns a running node with a good provider, and with two of one odd name, of which neither is enrolled.

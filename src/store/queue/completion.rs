@@ -30,7 +30,7 @@ pub(super) struct Completion {
 pub(super) struct Told {
     pub(super) written: bool,
     /// The reason the change was not written.
-    failed: Option<(io::ErrorKind, String)>,
+    failed: Option<Error>,
     done: Option<Result<()>>,
     then: Option<Then>,
     /// No further updates will arrive.
@@ -123,8 +123,8 @@ impl Future for Written {
         if told.written {
             return Poll::Ready(Ok(()));
         }
-        if let Some((kind, text)) = &told.failed {
-            return Poll::Ready(Err(Error::Stream(io::Error::new(*kind, text.clone()))));
+        if let Some(error) = &told.failed {
+            return Poll::Ready(Err(copy(error)));
         }
         told.wake_later(context);
         Poll::Pending
@@ -182,10 +182,7 @@ impl Completion {
     }
 
     pub(super) fn end(&self, result: Result<()>) {
-        let failed = result.as_ref().err().map(|error| match error {
-            Error::Io { source, .. } => (source.kind(), error.to_string()),
-            _ => (io::ErrorKind::Other, error.to_string()),
-        });
+        let failed = result.as_ref().err().map(copy);
         let mut result = Some(result);
         let mut then = None;
         self.tell(|told| {
@@ -216,5 +213,20 @@ impl Drop for Ticket {
         if !self.0.lock().over {
             self.0.end(Err(Error::Poisoned));
         }
+    }
+}
+
+/// Returns the text and the kind of an error, and the system's number, by which alone a lack of descriptors shows.
+fn copy(error: &Error) -> Error {
+    let again = |source: &io::Error| match source.raw_os_error() {
+        Some(number) => io::Error::from_raw_os_error(number),
+        None => io::Error::new(source.kind(), source.to_string()),
+    };
+    match error {
+        Error::Io { op, path, source } => {
+            Error::Io { op, path: path.clone(), source: again(source) }
+        }
+        Error::Stream(source) => Error::Stream(again(source)),
+        other => Error::Stream(io::Error::other(other.to_string())),
     }
 }

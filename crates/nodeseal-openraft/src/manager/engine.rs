@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use nodeseal_raft::format::{LeaderId, Vote};
 use nodeseal_raft::machine::{ClusterCommand, ClusterOutcome};
-use nodeseal_raft::manager::{Consensus, Written, silence_limit};
+use nodeseal_raft::manager::{Consensus, Marks, Written, silence_limit};
 use openraft::error::{ClientWriteError, RaftError};
-use openraft::{AsyncRuntime, Instant, Raft, RaftTypeConfig};
+use openraft::{AsyncRuntime, Instant, LogIdOptionExt, Raft, RaftTypeConfig};
 
 use super::ClusterTypes;
 use crate::convert;
@@ -93,6 +93,22 @@ impl<C: ClusterTypes, F: Forward<C>> Consensus for Openraft<C, F> {
         let beats = config.enable_heartbeat && config.enable_tick;
         let limit = silence_limit(running_for, beats.then_some(config.election_timeout_max));
         silence.is_some_and(|silence| silence < limit)
+    }
+
+    fn marks(&self) -> Option<Marks> {
+        let watched = self.raft.metrics();
+        let it = watched.borrow();
+        let matched = it.replication.as_ref();
+        Some(Marks {
+            purged: it.purged.next_index(),
+            applied: it.last_applied.next_index(),
+            everywhere: matched.and_then(|all| all.values().map(LogIdOptionExt::next_index).min()),
+            leader: None,
+        })
+    }
+
+    async fn purge(&self, index: u64) {
+        let _ = self.raft.trigger().purge_log(index).await;
     }
 
     async fn sleep(&self, time: Duration) {

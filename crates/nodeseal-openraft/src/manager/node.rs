@@ -35,6 +35,15 @@ pub fn config() -> Config {
     }
 }
 
+/// Leaves the purges to the maintenance, unless the caller has chosen a count. openraft's own would starve a joiner.
+fn bounded_in_bytes(chosen: Arc<Config>) -> Config {
+    let mut chosen = Arc::unwrap_or_clone(chosen);
+    if chosen.max_in_snapshot_log_to_keep == config().max_in_snapshot_log_to_keep {
+        chosen.max_in_snapshot_log_to_keep = u64::MAX;
+    }
+    chosen
+}
+
 impl<C, F> Manager<C, F>
 where
     C: ClusterTypes
@@ -47,6 +56,10 @@ where
     /// [`Manager::maintain`] then runs at once, soon after each change of the keys, and every minute, with the default
     /// deadline. Lasting failures are [alerts](nodeseal::Alert), and so is any end of openraft but [`Manager::stop`].
     /// Dropping the last clone of the manager also shuts openraft down, so that it never runs unmaintained.
+    ///
+    /// The maintenance also bounds the log in bytes, and purges it before the disk fills, so this call turns openraft's
+    /// `max_in_snapshot_log_to_keep` off. If you have changed that count, it purges too. The node is
+    /// [ready](nodeseal::Health::is_ready) once it has applied a blank entry that it writes for that.
     ///
     /// If you drop this future, a step that has begun still ends. The next start waits up to two seconds for that.
     ///
@@ -81,7 +94,8 @@ where
         machine.machine.expect_blank_first_entries();
         machine.machine.replay(log.shared()).await?;
         let replica = machine.replica().clone();
-        let raft = Raft::new(id, config, network.clone(), log, machine).await;
+        let raft =
+            Raft::new(id, bounded_in_bytes(config).into(), network.clone(), log, machine).await;
         Ok(Self::new(raft.map_err(io::Error::other)?, replica, network).maintained(dir))
     }
 }
@@ -113,6 +127,7 @@ where
         C: RaftTypeConfig<D = A::Command, R = Reply<A::Reply>>,
     {
         let (store, audit) = (open_log(dir, keyring).await?, dir.audit_path());
+        let config = bounded_in_bytes(config).into();
         Ok(Self::start_with(id, config, network, store, audit, application).await?.maintained(dir))
     }
 }
@@ -123,7 +138,7 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     ///
     /// Call it on the leader. Like openraft's `client_write`, it does not forward. Your network must
     /// carry your largest command within openraft's `heartbeat_interval`, or raise that: an entry that always times out blocks
-    /// all later ones. Batches of smaller commands shrink to fit.
+    /// all later ones. Batches of smaller commands shrink to fit. While the disk is nearly full, the call waits for a purge.
     ///
     /// # Examples
     ///
@@ -153,8 +168,11 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     where
         C: RaftTypeConfig<R = Reply<R>>,
     {
-        let command = self.shared.check_own(command)?;
-        match self.shared.within_deadline(C::client_write(self.raft(), command)).await? {
+        match self
+            .shared
+            .write_own(command, |command| C::client_write(self.raft(), command))
+            .await?
+        {
             Ok(written) => {
                 let reply = written.data.into_own().map(Ok);
                 reply.ok_or_else(|| io::Error::other("the reply is not the application's"))

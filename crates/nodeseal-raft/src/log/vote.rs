@@ -7,7 +7,7 @@ use super::Log;
 use crate::NodeId;
 use crate::format::{LogId, Vote};
 use crate::state::{edit, of};
-use crate::threads::{Job, Made};
+use crate::threads::{Job, Made, Make};
 
 impl<N: NodeId> Log<N> {
     /// Saves the vote and returns once that is durable.
@@ -16,9 +16,12 @@ impl<N: NodeId> Log<N> {
     ///
     /// Returns an error if the store fails.
     pub async fn save_vote(&self, vote: Vote<N>) -> io::Result<()> {
-        let make = edit(|state, _, _| state.vote = Some(vote));
+        let make = move || {
+            let vote = vote.clone();
+            edit(|state, _, _| state.vote = Some(vote))
+        };
         self.voted.store(true, Ordering::Release);
-        self.threads.write_durably(make, false).await
+        self.change(make, true).await
     }
 
     /// Returns the vote.
@@ -51,14 +54,32 @@ impl<N: NodeId> Log<N> {
             return Err(diverged);
         }
         let sealed = committed.as_ref().map(LogId::sealed).transpose()?;
-        let make = edit(move |state, change, store| {
-            state.committed = committed;
-            // An engine may save it again after it was purged, when the store knows already.
-            if let Some(id) = sealed.filter(|id| store.id_at(id.index) == Some(*id)) {
-                change.committed(id);
-            }
-        });
-        self.threads.write(Job { made: Made::Then(make), extends: false, done: None }).await
+        let make = move || {
+            let committed = committed.clone();
+            edit(move |state, change, store| {
+                state.committed = committed;
+                // An engine may save it again after it was purged, when the store knows already.
+                if let Some(id) = sealed.filter(|id| store.id_at(id.index) == Some(*id)) {
+                    change.committed(id);
+                }
+            })
+        };
+        self.change(make, false).await
+    }
+
+    async fn change(&self, mut make: impl FnMut() -> Make, is_durable: bool) -> io::Result<()> {
+        let mut patience = self.threads.patience();
+        loop {
+            let written = if is_durable {
+                self.threads.write_durably(make(), false).await
+            } else {
+                self.threads
+                    .write(Job { made: Made::Then(make()), extends: false, done: None })
+                    .await
+            };
+            let Err(error) = written else { return Ok(()) };
+            self.wait_out(&mut patience, error).await?;
+        }
     }
 
     /// Returns what [`Log::save_committed`] saved last.

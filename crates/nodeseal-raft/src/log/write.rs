@@ -1,8 +1,8 @@
 //! Appending, truncating and purging entries.
 
 use std::io;
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use nodeseal::Store;
 use nodeseal::seal::{Era, LogId as SealedId};
@@ -11,7 +11,7 @@ use nodeseal::store::Change;
 
 use super::{Log, Recent};
 use crate::format::{Encoding, Entry, LeaderId, LogId, Payload};
-use crate::threads::Made;
+use crate::threads::{Done, Made, Patience};
 use crate::{Data, NodeId, io_error, state};
 
 impl<N: NodeId> Log<N> {
@@ -31,29 +31,66 @@ impl<N: NodeId> Log<N> {
         entries: impl IntoIterator<Item = Entry<N, M, D>>,
         durable: impl FnOnce(io::Result<()>) + Send + 'static,
     ) -> io::Result<()> {
+        let mut entries = Vec::from_iter(entries);
+        let durable = Arc::new(Mutex::new(Some::<Done>(Box::new(durable))));
+        let (mut patience, mut is_first) = (self.threads.patience(), true);
+        while let Err(error) = self.try_append(&mut entries, &durable, is_first).await {
+            self.wait_out(&mut patience, error).await?;
+            is_first = false;
+        }
+        Ok(())
+    }
+
+    async fn try_append<M: Data, D: Data>(
+        &self,
+        entries: &mut [Entry<N, M, D>],
+        durable: &Arc<Mutex<Option<Done>>>,
+        is_first: bool,
+    ) -> io::Result<()> {
         let encoding = Encoding::of(self.threads.store())?;
-        let (mut change, mut first) = (self.threads.store().change(), u64::MAX);
+        let (mut change, mut first, mut len) = (self.threads.store().change(), u64::MAX, 0);
         let (mut encoder, mut batch) = (Encoder::new(encoding), Recent::default());
-        for mut entry in entries {
-            let read = encoder.encode(&entry)?;
+        for entry in entries {
+            let read = encoder.encode(entry)?;
             if let Some(guard) = self.threads.guard().get()
-                && guard.drops(&entry, &read, || self.vote())?
+                && guard.drops(entry, &read, || self.vote())?
             {
                 entry.payload = Payload::Blank;
-                encoder.encode(&entry)?;
+                encoder.encode(entry)?;
             }
             let (id, bytes) = encoder.push_encoded(&mut change, &entry.id)?;
             batch.push(id, bytes);
-            first = first.min(id.index);
+            (first, len) = (first.min(id.index), len + bytes.len());
         }
         drop(encoder);
+        if is_first {
+            self.threads.space().spend(len).await;
+        }
         // In the store's queue, so that no later append overtakes this one meanwhile.
         let made = match self.due_check::<M, D>() {
             Some(check) => Made::Then(Box::new(|store| check(store).map(|()| change))),
             None => Made::Already(change),
         };
-        self.threads.append(first, made, Box::new(durable)).await?;
+        self.threads.append(first, made, self.threads.unless_repeated(durable)).await?;
         self.recent().keep(batch);
+        Ok(())
+    }
+
+    /// Pauses before a change is made again, or returns `error`. The engine cannot purge meanwhile, so this removes the
+    /// entries that the manager has already told it to purge.
+    pub(super) async fn wait_out(
+        &self,
+        patience: &mut Patience<'_>,
+        error: io::Error,
+    ) -> io::Result<()> {
+        patience.after(error).await?;
+        let (given_up, store) = (self.threads.space().given_up(), self.threads.store());
+        if let Some(last) = given_up.checked_sub(1).filter(|last| store.id_at(*last).is_some())
+            && let Some(id) = self.id_at(last).await?
+        {
+            // The next attempt shows whether this has helped.
+            let _ = self.try_purge(id).await;
+        }
         Ok(())
     }
 
@@ -65,9 +102,16 @@ impl<N: NodeId> Log<N> {
     pub async fn truncate(&self, from: u64) -> io::Result<()> {
         self.truncations.fetch_add(1, Ordering::SeqCst);
         *self.recent() = Recent::default();
-        let mut change = Change::new();
-        change.truncate(from);
-        self.threads.write_durably(Box::new(|_| Ok(change)), true).await
+        let make = move |_: &Store| {
+            let mut change = Change::new();
+            change.truncate(from);
+            Ok(change)
+        };
+        let mut patience = self.threads.patience();
+        while let Err(error) = self.threads.write_durably(Box::new(make), true).await {
+            self.wait_out(&mut patience, error).await?;
+        }
+        Ok(())
     }
 
     /// Removes the entries up to and including `id`, which a snapshot covers.
@@ -80,6 +124,14 @@ impl<N: NodeId> Log<N> {
     ///
     /// Returns an error if the store fails.
     pub async fn purge(&self, id: LogId<N>) -> io::Result<()> {
+        let mut patience = self.threads.patience();
+        while let Err(error) = self.try_purge(id.clone()).await {
+            self.wait_out(&mut patience, error).await?;
+        }
+        Ok(())
+    }
+
+    async fn try_purge(&self, id: LogId<N>) -> io::Result<()> {
         let to = id.sealed()?;
         self.hide(&id);
         *self.recent() = Recent::default();

@@ -58,8 +58,8 @@ impl<E: Consensus> Manager<E> {
         } else if is_committed {
             format!(
                 "{leader} answers, but this node has not applied its entries: wait if it is far behind, and \
-                 check that it is a member and that the leader can reach it; if one entry is too large to \
-                 arrive in time, raise the heartbeat interval; if its directory is an older copy, {REJOIN}"
+                 check that it is a member and that the leader can reach it; if one entry is too large for a \
+                 hand-written network, raise the heartbeat interval; if its directory is an older copy, {REJOIN}"
             )
         } else if known.is_some() {
             format!(

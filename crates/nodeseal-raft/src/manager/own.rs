@@ -5,14 +5,32 @@ use std::io;
 
 use nodeseal::secret::SecretBytes;
 
-use super::Manager;
+use super::{Consensus, Manager};
 use crate::Data;
 use crate::format::{Encoding, Entry, FormatError, LeaderId, LogId, Payload, ValueKind};
 use crate::guard::Commands;
 
-/// The size of an entry from which its command is refused, in bytes. The store takes 64 MiB. But an entry that does not
-/// reach a follower within openraft's timeout is sent again and again, and blocks all later ones.
+/// The size of an entry from which its command is refused, in bytes. The store takes 64 MiB. But an entry
+/// holds up all later ones on its way, and for good on a network that gives it too little time.
 const TOO_LARGE: usize = 1 << 20;
+
+impl<E: Consensus> Manager<E> {
+    /// Checks one of the application's commands, waits for room in the log, and awaits `write` until the deadline. It is public
+    /// for the adapters.
+    #[doc(hidden)]
+    pub async fn write_own<D: Data, F: Future>(
+        &self,
+        command: D,
+        write: impl FnOnce(D) -> F,
+    ) -> io::Result<F::Output> {
+        let (command, len) = self.measure_own(command)?;
+        let written = self.in_time(async move {
+            let _admitted = self.admit(len).await;
+            Ok(write(command).await)
+        });
+        written.await.map_err(|unknown| io::Error::new(io::ErrorKind::TimedOut, unknown))
+    }
+}
 
 impl<E> Manager<E> {
     /// Returns `command` if it is one of the application's own, and the log can hold it.
@@ -35,6 +53,11 @@ impl<E> Manager<E> {
     /// # }
     /// ```
     pub fn check_own<D: Data>(&self, command: D) -> io::Result<D> {
+        self.measure_own(command).map(|(command, _)| command)
+    }
+
+    /// Also returns the length of the command's entry.
+    fn measure_own<D: Data>(&self, command: D) -> io::Result<(D, usize)> {
         let refused = |why: Box<dyn std::error::Error + Send + Sync>| {
             io::Error::new(io::ErrorKind::InvalidInput, why)
         };
@@ -51,10 +74,10 @@ impl<E> Manager<E> {
                 FormatError::TooLarge { what: ValueKind::Command, len, max: TOO_LARGE - 1 }.into(),
             )),
             // With an untagged enum, a command can come back as another variant.
-            (Payload::Normal(command), Payload::Normal(read), _)
+            (Payload::Normal(command), Payload::Normal(read), len)
                 if keys_of(&command).or(keys_of(&read)).is_none() =>
             {
-                Ok(command)
+                Ok((command, len))
             }
             _ => Err(refused(
                 "the command controls the cluster's keys: use `change_keys` or `propose`".into(),

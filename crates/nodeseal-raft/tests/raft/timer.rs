@@ -135,15 +135,16 @@ async fn a_failed_maintenance_is_a_problem_until_one_succeeds() {
     let engine = Returning { leader, is_back: Arc::default() };
     let mut manager = Manager::new(engine.clone(), replica);
     tokio::spawn(manager.maintenance(dir.clone(), async {}));
-    for has_failed in [true, false, true] {
+    for (round, has_failed) in [true, false, true].into_iter().enumerate() {
         engine.is_back.store(!has_failed, Ordering::SeqCst);
         let changed = async {
-            while dir.health().to_string().contains("maintenance_failed") != has_failed {
+            let has = |kind| dir.health().to_string().contains(kind);
+            while has("maintenance_failed") != has_failed || has("catching_up") != (round == 0) {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
         tokio::time::timeout(Duration::from_secs(60), changed).await.unwrap();
-        assert!(dir.health().is_ready());
+        assert_eq!(dir.health().is_ready(), round > 0);
     }
 }
 

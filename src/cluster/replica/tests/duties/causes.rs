@@ -22,7 +22,10 @@ fn a_manager_is_awaited_while_it_lags_is_not_locked_or_is_exposed() {
         let joined = after(replica.view(), Request::put_node(other.clone(), Labels::new(), None));
         let found =
             after(joined, Request::report_keys(other.clone(), report)).duties(replica.keyring());
-        assert_eq!(found.contains(&Duty::AwaitManagers(vec![other.clone()])), report != clean);
+        let is_silent = report.kek_version == 0;
+        assert_eq!(found.contains(&Duty::AwaitManagers(vec![other.clone()])), is_silent);
+        let has_steps = found.contains(&Duty::AwaitActions(vec![other.clone()]));
+        assert_eq!(has_steps, report != clean && !is_silent);
     }
 }
 
