@@ -15,7 +15,7 @@ use nodeseal::id::NodeId;
 use nodeseal::{Keyring, Store};
 use nodeseal_raft::Transfer;
 use nodeseal_raft::machine::{Application, AsyncReplica, Reply};
-use nodeseal_raft::manager::{Manager as Shared, ManagerError};
+use nodeseal_raft::manager::{Consensus, Manager as Shared, ManagerError};
 use openraft::network::{NetSnapshot, RaftNetworkFactory};
 use openraft::storage::RaftStateMachine;
 use openraft::{Config, Raft, RaftTypeConfig};
@@ -53,7 +53,7 @@ pub use node::config;
 /// # F: RaftNetworkFactory<C, Network: NetSnapshot<C, SnapshotData = Transfer>> + Forward<C> + Clone {
 /// let keyring = nodeseal_openraft10::unlock(&dir, None).await?; // `None` asks the providers of the `NodeDir`
 /// let manager = Manager::<C, _>::open(1, config, network, &dir, keyring).await?;
-/// // Give `manager.raft()` and `manager.snapshots()` to the server here, and initialize the cluster if it is new.
+/// // Give a clone of the manager to the server here, and initialize the cluster if it is new.
 ///
 /// let request = Request::create_node(nodeseal::id::NodeId::new("w1")?, Labels::new(), None);
 /// let outcome = manager.propose("alice", request).await?;
@@ -81,6 +81,8 @@ where
     ///   periodically, and for [`Duty::Maintain`]. **Otherwise the node does not follow a new unlock key or a leak.**
     /// - Watch openraft and [`Manager::duties`]. This manager raises no alert, and [`NodeDir::health`](nodeseal::NodeDir::health)
     ///   does not see it.
+    /// - Give the disk room for `max_in_snapshot_log_to_keep` entries and those between two snapshots, because only their number
+    ///   bounds the log. On a full disk, the node waits until you free some space.
     /// - Rotate the DEK by age, test the providers and raise the anchor, unless the store came from
     ///   [`NodeDir::open`](nodeseal::NodeDir::open).
     ///
@@ -101,7 +103,27 @@ where
         let mut machine = WithKeys::start(&log, audit, application).await?;
         machine.machine.replay(log.shared()).await?;
         let replica = machine.replica().clone();
-        let raft = Raft::new(id, config, network.clone(), log, machine).await;
+        Self::launch(id, Arc::unwrap_or_clone(config), network, log, (machine, replica)).await
+    }
+}
+
+impl<C, F, S> Manager<C, F, S>
+where
+    C: ClusterTypes,
+    F: RaftNetworkFactory<C, Network: NetSnapshot<C, SnapshotData = Transfer>> + Forward<C> + Clone,
+    S: RaftStateMachine<C, SnapshotData = Transfer>,
+{
+    async fn launch(
+        id: C::NodeId,
+        mut config: Config,
+        network: F,
+        log: LogStore<C>,
+        (machine, replica): (S, AsyncReplica),
+    ) -> io::Result<Self> {
+        // A network without `pre_vote` grants each by itself, and elects as it would without.
+        config.enable_pre_vote.get_or_insert(true);
+        let network = network.for_node(replica.wire()?);
+        let raft = Raft::new(id, config.into(), network.clone(), log, machine).await;
         Ok(Self::new(raft.map_err(io::Error::other)?, replica, network))
     }
 }
@@ -112,8 +134,13 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     #[doc(hidden)]
     #[must_use]
     pub fn new(raft: Raft<C, S>, replica: AsyncReplica, network: F) -> Self {
-        replica.guard_log(raft.node_id().clone());
+        replica.manage_log(raft.node_id().clone());
         Self { shared: Shared::new(Openraft { raft, network }, replica) }
+    }
+
+    #[cfg(feature = "network")]
+    pub(crate) fn wire(&self) -> io::Result<nodeseal_raft::Wire> {
+        self.shared.replica().wire()
     }
 
     /// Sets how long a call waits for the outcome of a command. See [`Shared::with_deadline`].
@@ -122,13 +149,13 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         Self { shared: self.shared.with_deadline(deadline) }
     }
 
-    /// Returns openraft's handle, for the node's server and to change the members.
+    /// Returns openraft's handle, to initialize the cluster and to change the members.
     #[must_use]
     pub const fn raft(&self) -> &Raft<C, S> {
         &self.shared.engine().raft
     }
 
-    /// Returns the store's snapshots, for the node's server: it receives one with [`Snapshots::begin`].
+    /// Returns the store's snapshots, for the server of a hand-written network: it receives one with [`Snapshots::begin`].
     #[must_use]
     pub fn snapshots(&self) -> Snapshots<C> {
         Snapshots::new(self.shared.replica().snapshots())
@@ -258,18 +285,24 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     /// and the audit file are released soon afterward. Opening them
     /// again in this process [waits for that](nodeseal_raft::Log).
     ///
+    /// A leader first hands the lead over, and waits for that for up to `election_timeout_min`. Let your server answer until
+    /// this call returns, so that the wait is short, and the writes under way get their replies. Use this call in place of
+    /// openraft's `shutdown`, which does not end a wait for disk space.
+    ///
     /// These also keep the files after this call has returned `Ok`, so opening them can still fail:
     ///
     /// - A clone of the manager or of its keyring, and a job from [`Manager::run`] that has begun.
     /// - A step of the [timers](nodeseal::NodeDir#timers) that has begun.
     /// - A snapshot that is being built, until [`Application::save`] returns.
-    /// - A [`Transfer`] or [`Snapshots`] that your network still has.
-    /// - A leader's call to a member that is frozen, until it returns. So apply the timeout in each `RPCOption`.
+    /// - On a hand-written network, a [`Transfer`] or [`Snapshots`] that it still has, and a leader's call to a member that is
+    ///   frozen. So apply the timeout in each `RPCOption`.
     ///
     /// # Errors
     ///
     /// Returns an error if the store fails, or if openraft's shutdown does.
     pub async fn stop(self) -> io::Result<()> {
+        // First, because the end of the maintenance shuts openraft down.
+        self.shared.engine().hand_over().await;
         self.shared.end_maintenance();
         self.raft().shutdown().await.map_err(|e| io::Error::other(e.to_string()))?;
         self.shared.await_readers().await;

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use nodeseal::{Keyring, NodeDir};
 use nodeseal_raft::machine::{Application, ClusterCommand, ClusterOutcome, Reply};
 use nodeseal_raft::{Transfer, open_log};
+use openraft::Config;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::network::{NetSnapshot, RaftNetworkFactory};
 use openraft::storage::RaftStateMachine;
 use openraft::type_config::TypeConfigExt;
-use openraft::{Config, Raft};
 
 use super::{ClusterTypes, Forward, Manager};
 use crate::{LogStore, StateMachine, Types, WithKeys};
@@ -18,9 +18,10 @@ use crate::{LogStore, StateMachine, Types, WithKeys};
 /// Returns openraft's defaults with longer timeouts. Its own are too short for entries and snapshots that wait for an
 /// fsync.
 ///
-/// `install_snapshot_timeout` is five minutes, because it covers the transfer and the installation of a whole snapshot. Its
-/// `soft_ttl` is three quarters of that. Raise it if your snapshots take longer. A link that goes silent is noticed only as
-/// late, unless your network also limits the time of each piece.
+/// A manager turns pre-vote on, unless `enable_pre_vote` is `Some(false)`.
+///
+/// Only a hand-written network uses `install_snapshot_timeout`. It is five minutes, because it covers the transfer and the
+/// installation of a whole snapshot. Its `soft_ttl` is three quarters of that.
 ///
 /// # Examples
 ///
@@ -39,6 +40,15 @@ pub fn config() -> Config {
     }
 }
 
+/// Leaves the purges to the maintenance, unless the caller has chosen a count. openraft's own would starve a joiner.
+fn bounded_in_bytes(chosen: Arc<Config>) -> Config {
+    let mut chosen = Arc::unwrap_or_clone(chosen);
+    if chosen.max_in_snapshot_log_to_keep == config().max_in_snapshot_log_to_keep {
+        chosen.max_in_snapshot_log_to_keep = u64::MAX;
+    }
+    chosen
+}
+
 impl<C, F> Manager<C, F>
 where
     C: Types<D = ClusterCommand, R = ClusterOutcome>,
@@ -49,6 +59,10 @@ where
     /// [`Manager::maintain`] then runs at once, soon after each change of the keys, and every minute, with the default
     /// deadline. Lasting failures are [alerts](nodeseal::Alert), and so is any end of openraft but [`Manager::stop`].
     /// Dropping the last clone of the manager also shuts openraft down, so that it never runs unmaintained.
+    ///
+    /// The maintenance also bounds the log in bytes, and purges it before the disk fills, so this call turns openraft's
+    /// `max_in_snapshot_log_to_keep` off. If you have changed that count, it purges too. The node is
+    /// [ready](nodeseal::Health::is_ready) once it has applied a blank entry that it writes for that.
     ///
     /// If you drop this future, a step that has begun still ends. The next start waits up to two seconds for that.
     ///
@@ -70,7 +84,7 @@ where
     ///
     /// # Errors
     ///
-    /// Fails like [`NodeDir::open`], [`LogStore::new`], [`StateMachine::start`] and [`Raft::new`]. If the store has an
+    /// Fails like [`NodeDir::open`], [`LogStore::new`], [`StateMachine::start`] and [`Raft::new`](openraft::Raft::new). If the store has an
     /// [accepted loss](nodeseal::Store::accepted), run [`Rejoin`](crate::Rejoin) first.
     pub async fn open(
         id: C::NodeId,
@@ -84,8 +98,8 @@ where
         machine.machine.expect_blank_first_entries();
         machine.machine.replay(log.shared()).await?;
         let replica = machine.replica().clone();
-        let raft = Raft::new(id, config, network.clone(), log, machine).await;
-        Ok(Self::new(raft.map_err(io::Error::other)?, replica, network).maintained(dir))
+        let launched = Self::launch(id, bounded_in_bytes(config), network, log, (machine, replica));
+        Ok(launched.await?.maintained(dir))
     }
 }
 
@@ -113,6 +127,7 @@ where
         application: A,
     ) -> io::Result<Self> {
         let (store, audit) = (open_log(dir, keyring).await?, dir.audit_path());
+        let config = bounded_in_bytes(config).into();
         Ok(Self::start_with(id, config, network, store, audit, application).await?.maintained(dir))
     }
 }
@@ -121,9 +136,12 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     /// Writes one of your application's own commands, and returns its reply. No command that passes can control the keys,
     /// or stop the leader by its size or its encoding. One that makes [`Application::apply`] fail still stops the nodes.
     ///
-    /// Call it on the leader. Like openraft's `client_write`, it does not forward. Your network must
-    /// carry your largest command within an append's `soft_ttl`, which is three quarters of openraft's `heartbeat_interval`, or
-    /// raise that: an entry that always times out blocks all later ones. Batches of smaller commands shrink to fit.
+    /// Call it on the leader. Like openraft's `client_write`, it does not forward. `ForwardToLeader` means that nothing was
+    /// written, so try again also if it names no leader, as right after a hand-over. While the disk is nearly full, the call
+    /// waits for a purge.
+    ///
+    /// A hand-written network must carry your largest command within an append's `soft_ttl`, which is three quarters of
+    /// openraft's `heartbeat_interval`: an entry that always times out blocks all later ones.
     ///
     /// # Examples
     ///
@@ -153,8 +171,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     where
         C: Types<R = Reply<R>>,
     {
-        let command = self.shared.check_own(command)?;
-        match self.shared.within_deadline(self.raft().client_write(command)).await? {
+        match self.shared.write_own(command, |command| self.raft().client_write(command)).await? {
             Ok(written) => {
                 let reply = written.data.into_own().map(Ok);
                 reply.ok_or_else(|| io::Error::other("the reply is not the application's"))

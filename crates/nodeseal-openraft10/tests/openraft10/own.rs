@@ -4,11 +4,14 @@
 
 mod adoption;
 mod alone;
+mod disk;
 mod engines;
 mod group;
 mod incident;
 mod keys;
 mod moving;
+#[cfg(feature = "network")]
+mod network;
 mod released;
 mod restore;
 mod rows;

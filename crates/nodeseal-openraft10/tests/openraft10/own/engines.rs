@@ -14,7 +14,8 @@ use nodeseal_openraft10::{ClusterCommand, ClusterOutcome, ManagerError, Reply};
 use serde_json::{Value, from_value, json};
 use tokio::runtime::Runtime;
 
-use super::rows::{Command, IGNORED, Rows, add};
+use super::disk::{Disk, MIB};
+use super::rows::{Command, IGNORED, Rows, add, scratch};
 use super::wire::{Wire, across};
 use super::{AUDIT, BACKUP, Setup, at};
 
@@ -268,5 +269,7 @@ mod mishaps;
 mod node_dir;
 #[macro_use]
 mod restarts;
+#[macro_use]
+mod shortages;
 mod nine;
-mod ten;
+pub mod ten;

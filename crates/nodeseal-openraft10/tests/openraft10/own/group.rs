@@ -144,7 +144,7 @@ impl Group {
                     Duty::AwaitManagers(nodes) => {
                         awaited.extend(nodes.iter().map(ToString::to_string))
                     }
-                    Duty::Maintain => {}
+                    Duty::Maintain | Duty::AwaitActions(_) => {}
                     Duty::Replace(_) => {
                         self.up[&id].0.attach("tls-key", self.sent.next_row().as_bytes()).unwrap();
                     }

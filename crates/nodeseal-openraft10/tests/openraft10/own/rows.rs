@@ -28,6 +28,12 @@ pub enum Command {
     Keys(ClusterCommand),
     /// postcard cannot read it back.
     Any(serde_json::Value),
+    /// It takes room in the log, but none in the state.
+    Scratch(String),
+}
+
+pub fn scratch(len: usize) -> Command {
+    Command::Scratch("x".repeat(len))
 }
 
 pub fn add(row: &str) -> Command {
@@ -107,11 +113,12 @@ impl Application for Rows {
             Command::Add(row) if *row == "fails" => Err(io::Error::other("a planted failure")),
             Command::Add(row) => Ok(row.into_inner()),
             Command::Any(value) => Ok(value.to_string()),
+            Command::Scratch(_) => Ok(String::new()),
             Command::Keys(command) if is_taken(&command) => Ok(IGNORED.to_owned()),
             Command::Keys(_) => panic!("the application has got the cluster's keys"),
         });
         let added = added.collect::<io::Result<Vec<_>>>()?;
-        self.rows.lock().unwrap().extend_from_slice(&added);
+        self.rows.lock().unwrap().extend(added.iter().filter(|row| !row.is_empty()).cloned());
         self.store(last).map(|()| added)
     }
 

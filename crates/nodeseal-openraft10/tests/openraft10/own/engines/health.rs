@@ -50,19 +50,22 @@ macro_rules! health {
         }
 
         #[tokio::test(flavor = "multi_thread")]
-        async fn a_full_disk_needs_a_restart_which_ends_the_problem() {
-            let group = Group::made(1);
-            let ((manager, _), dir) = (group.found().await, &group.dirs[0]);
-            (0..1000).for_each(|n| group.disks[0].inject(n, nodeseal::fs::Fault::Full));
-            assert!(manager.write(add("row")).await.unwrap().is_err());
-            assert_eq!(with(dir, "raft_stopped").await, (false, true));
-            drop((manager, group.network.0.lock().unwrap().remove(&1)));
-            assert_eq!(with(dir, "closed").await, (false, true));
-            // Each operation uses up one fault.
-            (0..1000).for_each(|_| _ = nodeseal::fs::Fs::list(&group.disks[0], "/".as_ref()));
-            group.connect(1).await;
-            assert!(!dir.health().needs_restart());
-            well(&group.dirs).await;
+        async fn a_joiner_or_a_restarted_follower_is_ready_only_once_it_has_caught_up() {
+            let group = Group::made(2);
+            let ((leader, written), dir) = (group.found().await, &group.dirs[1]);
+            group.network.2.slow_down(2, 4);
+            for _ in 0..2 {
+                write_kib(std::slice::from_ref(&leader), 512, 8).await;
+                let (_, rows) = group.connect(2).await;
+                leader.raft().add_learner(2, raft::BasicNode::default(), false).await.unwrap();
+                until(async || dir.health().is_ready()).await;
+                assert_eq!(rows.all().len(), written.all().len());
+                until(async || value(dir, "nodeseal_raft_members", "") == Some(2.0)).await;
+                group.stop(2).await;
+            }
+            group.network.2.refuses_forwards.store(true, SeqCst);
+            group.connect(2).await;
+            assert_eq!(with(dir, "catching_up").await, (false, false));
         }
 
         #[tokio::test(flavor = "multi_thread")]
@@ -188,6 +191,7 @@ macro_rules! health {
                 until(async || dir.health().to_string().starts_with(&line)).await;
                 assert!(dir.health().is_ready());
                 assert!(value(dir, "nodeseal_pending_actions", "") >= Some(1.0));
+                assert_eq!(value(dir, "nodeseal_leak_unfinished", ""), Some(1.0), "{first}");
                 match first {
                     Duty::ReplaceRecoveryKey => drop(change(KeyIntent::drop_recovery(&key)).await),
                     Duty::Replace(_) => manager.keyring().attach("tls-key", b"new").unwrap(),
@@ -206,6 +210,12 @@ macro_rules! health {
             let version = f64::from(u8::try_from(version).unwrap());
             until(async || value(dir, "nodeseal_lock_record_version", "") == Some(version)).await;
             assert_eq!(recovery_keys(), Some(0.0));
+
+            // A later rotation is no leak.
+            change(KeyIntent::rotate(&UnlockKey::generate().unwrap())).await;
+            let metrics = ["nodeseal_pending_actions", "nodeseal_leak_unfinished"];
+            until(async || metrics.map(|name| value(dir, name, "")) == [Some(1.0), Some(0.0)])
+                .await;
         }
     };
 }

@@ -1,0 +1,277 @@
+//! The receiver's side.
+
+use std::io;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::ready;
+use nodeseal::secret::SecretBytes;
+use nodeseal_raft::format::{LogId, Vote};
+use nodeseal_raft::machine::ClusterCommand;
+use nodeseal_raft::{Transfer, Wire};
+use openraft::Raft;
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest};
+use openraft::storage::{RaftStateMachine, Snapshot};
+use openraft::type_config::TypeConfigExt;
+use serde::Deserialize;
+use serde::de::value::{BytesDeserializer, Error as SerdeError};
+
+use super::inbox::{Held, Inbox, Work};
+use super::message::{
+    Call, MAX_CALL, MAX_ENTRIES, MAX_REQUEST, Reply, decode, head, invalid, new_id, take_entry,
+};
+use crate::convert::{loaded, log_id, to_log_id, to_meta, to_vote, vote};
+use crate::{ClusterTypes, Forward, Manager, Snapshots, check_leader, write_as_leader};
+
+/// The time after which a call is answered with [`Reply::Working`], so that its caller can tell slow work from a silent link.
+const WORK: Duration = Duration::from_millis(300);
+
+impl<C, F, S> Manager<C, F, S>
+where
+    C: ClusterTypes,
+    F: Forward<C>,
+    S: RaftStateMachine<C, SnapshotData = Transfer>,
+{
+    /// Answers a request from another node's [`Network`](crate::Network). Send the result back: it also reports failures.
+    /// The call takes less than half a second, and you may drop its future. It works whichever network this node has.
+    ///
+    /// **A request controls the cluster, so pass only those of authenticated nodes.** It holds keys, so wipe it afterward.
+    ///
+    /// A request has up to [`MAX_REQUEST`](crate::MAX_REQUEST) bytes. Between requests, the node holds up to 1,024 unfinished
+    /// calls, of 128 MiB in all, for 30 seconds each. A key command that arrives a second time is refused.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::secret::SecretBytes;
+    /// # use nodeseal_openraft10::{ClusterCommand, ClusterOutcome, Forward, Manager, Types};
+    /// # async fn serve<C, F>(manager: Manager<C, F>, request: SecretBytes, send: fn(Vec<u8>))
+    /// # where C: Types<D = ClusterCommand, R = ClusterOutcome>, F: Forward<C> {
+    /// send(manager.answer(request.expose()).await);
+    /// # }
+    /// ```
+    pub async fn answer(&self, request: &[u8]) -> Vec<u8> {
+        let (id, call) = decode(request);
+        let reply = async {
+            if request.len() > MAX_REQUEST {
+                return Err(invalid("the request is too long"));
+            }
+            let (raft, snapshots) = (self.raft().clone(), self.snapshots());
+            let node = Receiver { inbox: raft.extension(), wire: self.wire()?, raft, snapshots };
+            node.reply(call?).await
+        };
+        let reply = reply.await.unwrap_or_else(|error| Reply::Failed(error.to_string()));
+        head(id, &reply).unwrap_or_default()
+    }
+}
+
+struct Receiver<C: ClusterTypes, S: RaftStateMachine<C>> {
+    raft: Raft<C, S>,
+    snapshots: Snapshots<C>,
+    wire: Wire,
+    inbox: Inbox<C>,
+}
+
+/// The receiver's id and the call, and the tail.
+type Request<'a, N> = ((N, Call<N>), &'a [u8]);
+
+impl<C: ClusterTypes, S: RaftStateMachine<C, SnapshotData = Transfer>> Receiver<C, S> {
+    async fn reply(
+        self,
+        ((to, call), tail): Request<'_, C::NodeId>,
+    ) -> io::Result<Reply<C::NodeId>> {
+        if to != *self.raft.node_id() {
+            return Err(io::Error::other(format!(
+                "this is node {}, not {to}",
+                self.raft.node_id()
+            )));
+        }
+        // The leader sends no heartbeat while one is in flight, so a slow disk would cause an election.
+        let is_heartbeat = matches!(call, Call::Append { .. }) && tail.is_empty();
+        let keep = self.keeper();
+        let (mut work, len) = match call {
+            Call::Wait(id) => match self.inbox.take(id) {
+                Some(Held::Work(work, len)) => (work, len),
+                _ => return Err(gone()),
+            },
+            Call::Part { of, at, is_last } => {
+                let whole = self.join(of, at, tail)?;
+                if !is_last {
+                    keep(of, Held::Parts(whole));
+                    return Ok(Reply::Done);
+                }
+                let ((_, call), tail): Request<'_, C::NodeId> = decode(whole.expose()).1?;
+                (self.begin(call, tail)?, tail.len())
+            }
+            call => (self.begin(call, tail)?, tail.len()),
+        };
+        match C::timeout(WORK, &mut work).await {
+            Ok(reply) => reply,
+            Err(_) if is_heartbeat => Err(busy()),
+            Err(_) => {
+                let id = new_id();
+                keep(id, Held::Work(work, len));
+                Ok(Reply::Working(id))
+            }
+        }
+    }
+
+    fn keeper(&self) -> impl FnOnce(u64, Held<C>) + Send + use<C, S> {
+        let (inbox, wire) = (self.inbox.clone(), self.wire.clone());
+        move |id, held| inbox.keep(id, held, move || wire.has_ended())
+    }
+
+    /// Returns the parts of a request so far. The last one may have been repeated.
+    fn join(&self, of: u64, at: usize, part: &[u8]) -> io::Result<SecretBytes> {
+        let mut whole = match self.inbox.take(of) {
+            Some(Held::Parts(whole)) if at <= whole.len() => whole,
+            _ if at == 0 => SecretBytes::new(),
+            _ => return Err(gone()),
+        };
+        if at + part.len() > MAX_CALL {
+            return Err(invalid("the request is too long"));
+        }
+        whole.resize(at);
+        whole.extend_from_slice(part);
+        Ok(whole)
+    }
+
+    /// Reads a call, and returns the work on it.
+    fn begin(self, call: Call<C::NodeId>, tail: &[u8]) -> io::Result<Work<C::NodeId>> {
+        let to_id = |id: Option<_>| id.map(to_log_id::<C>).transpose();
+        let keep = self.keeper();
+        Ok(match call {
+            Call::Wait(_) | Call::Part { .. } => return Err(invalid("a part holds another part")),
+            // The caller then sends its command later.
+            Call::Hello if self.inbox.is_crowded() => return Err(busy()),
+            Call::Hello => {
+                let ticket = new_id();
+                keep(ticket, Held::Ticket);
+                ready(Ok(Reply::Ticket(ticket))).boxed()
+            }
+            Call::Append { vote, before, committed } => {
+                let request = self.read_append(vote, before, committed, tail)?;
+                self.append(request).boxed()
+            }
+            Call::Vote { is_trial, vote, last, handed_by } => {
+                let request = VoteRequest {
+                    vote: to_vote::<C>(vote)?,
+                    last_log_id: to_id(last)?,
+                    leadership_transfer_from: handed_by.map(to_vote::<C>).transpose()?,
+                };
+                self.vote(is_trial, request).boxed()
+            }
+            Call::HandOver { from, to, last } => {
+                let request = TransferLeaderRequest::new(to_vote::<C>(from)?, to, to_id(last)?);
+                Box::pin(async move {
+                    let taken = self.raft.handle_transfer_leader(request).await;
+                    taken.map_err(io::Error::other)?.map(|()| Reply::Done).map_err(io::Error::other)
+                })
+            }
+            Call::Sync => self.write(ClusterCommand::default()).boxed(),
+            Call::Forward { ticket } => {
+                // Tickets are in memory alone, so no restart or election can bring a used one back.
+                let Some(Held::Ticket) = self.inbox.take(ticket) else {
+                    return Err(invalid("the request has arrived before, or too late"));
+                };
+                let command =
+                    ClusterCommand::deserialize(BytesDeserializer::<SerdeError>::new(tail));
+                self.write(command.map_err(io::Error::other)?).boxed()
+            }
+            Call::Begin { of } => {
+                let meta = to_meta::<C>(self.wire.decode_meta(tail)?)?;
+                Box::pin(async move {
+                    keep(of, Held::Snapshot(Box::new((meta, self.snapshots.begin().await?))));
+                    Ok(Reply::Done)
+                })
+            }
+            Call::Piece { of, at } => {
+                let Some(Held::Snapshot(mut held)) = self.inbox.take(of) else {
+                    return Err(gone());
+                };
+                let piece = SecretBytes::from(tail);
+                Box::pin(async move {
+                    held.1.receive(at, piece.expose()).await?;
+                    keep(of, Held::Snapshot(held));
+                    Ok(Reply::Done)
+                })
+            }
+            Call::Install { of, len, vote: leader } => {
+                let Some(Held::Snapshot(held)) = self.inbox.take(of) else { return Err(gone()) };
+                let ((meta, mut snapshot), leader) = (*held, to_vote::<C>(leader)?);
+                Box::pin(async move {
+                    snapshot.finish(len).await?;
+                    let installed =
+                        self.raft.install_full_snapshot(leader, Snapshot { meta, snapshot });
+                    let theirs = installed.await.map_err(io::Error::other)?.vote;
+                    self.wire.note_accepted();
+                    Ok(Reply::Installed(vote::<C>(&theirs)?))
+                })
+            }
+        })
+    }
+
+    fn read_append(
+        &self,
+        leader: Vote<C::NodeId>,
+        before: Option<LogId<C::NodeId>>,
+        committed: Option<LogId<C::NodeId>>,
+        mut tail: &[u8],
+    ) -> io::Result<AppendEntriesRequest<C>> {
+        let (mut entries, mut last) = (Vec::new(), before.as_ref().map(|id| id.index));
+        while !tail.is_empty() {
+            let index = last.map_or(Some(0), |last| last.checked_add(1));
+            let index = index.filter(|_| entries.len() < MAX_ENTRIES);
+            let index = index.ok_or_else(|| invalid("the call has too many entries"))?;
+            entries.push(loaded::<C>(self.wire.decode_entry(index, take_entry(&mut tail)?)?)?);
+            last = Some(index);
+        }
+        Ok(AppendEntriesRequest {
+            vote: to_vote::<C>(leader)?,
+            prev_log_id: before.map(to_log_id::<C>).transpose()?,
+            entries,
+            leader_commit: committed.map(to_log_id::<C>).transpose()?,
+        })
+    }
+
+    async fn append(self, request: AppendEntriesRequest<C>) -> io::Result<Reply<C::NodeId>> {
+        check_leader(&self.raft, &request).await.map_err(io::Error::other)?;
+        let has_entries = !request.entries.is_empty();
+        Ok(match self.raft.append_entries(request).await.map_err(io::Error::other)? {
+            Ok(last) => {
+                if has_entries {
+                    self.wire.note_accepted();
+                }
+                Reply::Appended(last.as_ref().map(log_id::<C>).transpose()?)
+            }
+            Err(AppendError::HigherVote(higher)) => Reply::HigherVote(vote::<C>(&higher)?),
+            Err(AppendError::Conflict { log_id: at, hint }) => {
+                let hint = hint.map(|it| it.log_ids.iter().map(log_id::<C>).collect());
+                Reply::Conflict(log_id::<C>(&at)?, hint.transpose()?)
+            }
+        })
+    }
+
+    async fn vote(self, is_trial: bool, request: VoteRequest<C>) -> io::Result<Reply<C::NodeId>> {
+        let voted = if is_trial {
+            self.raft.pre_vote(request).await
+        } else {
+            self.raft.vote(request).await
+        };
+        let voted = voted.map_err(io::Error::other)?;
+        let last = voted.last_log_id.as_ref().map(log_id::<C>).transpose()?;
+        Ok(Reply::Voted { vote: vote::<C>(&voted.vote)?, is_granted: voted.vote_granted, last })
+    }
+
+    async fn write(self, command: ClusterCommand) -> io::Result<Reply<C::NodeId>> {
+        write_as_leader(&self.raft, command).await.map(Reply::Written)
+    }
+}
+
+fn gone() -> io::Error {
+    invalid("the node does not have what came before this request")
+}
+
+fn busy() -> io::Error {
+    io::Error::other("the node is busy")
+}

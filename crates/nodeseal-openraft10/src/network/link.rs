@@ -1,0 +1,146 @@
+//! Carrying a call of any length to one node, within time limits.
+
+use core::future::Future;
+use core::mem;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nodeseal::secret::SecretBytes;
+use openraft::Instant;
+use openraft::type_config::TypeConfigExt;
+use openraft::type_config::alias::InstantOf;
+
+use super::message::{Call, MAX_REQUEST, Reply, decode, encode, invalid, new_id};
+use super::transport::Transport;
+use crate::Types;
+
+/// The limit for connecting, with the handshake.
+const CONNECT: Duration = Duration::from_secs(3);
+/// The limit for a short call. A heartbeat that is lost for so long causes no election yet.
+const SHORT: Duration = Duration::from_secs(1);
+/// The further limit for a call of [`PIECE`] or more.
+const LONG: Duration = Duration::from_secs(4);
+/// The first and least length of a call's parts and a snapshot's pieces. It grows while one adds less than [`QUICK`] to a
+/// round trip, so that a heartbeat which queues behind it is not late.
+const PIECE: usize = 32_000;
+const QUICK: Duration = Duration::from_millis(200);
+/// The pause after which pieces start small again, because the link may have become slower.
+const IDLE: Duration = Duration::from_secs(1);
+/// The room for what surrounds a piece. A node's id has much less, or no vote could be stored.
+const AROUND: usize = 10_000;
+/// The limit for a node that answers, but does not finish.
+const BUSY: Duration = Duration::from_secs(30);
+
+/// The calls to one node, one at a time.
+pub(super) struct Link<C: Types, T: Transport<C>> {
+    transport: Arc<T>,
+    to: C::NodeId,
+    node: C::Node,
+    /// The connection of the last call, if that got its reply.
+    idle: Option<T::Connection>,
+    /// The length that the last piece has earned, and when it did.
+    earned: Option<(usize, InstantOf<C>)>,
+    /// The time of the quickest short call.
+    round_trip: Option<Duration>,
+}
+
+impl<C: Types, T: Transport<C>> Link<C, T> {
+    pub(super) const fn new(transport: Arc<T>, to: C::NodeId, node: C::Node) -> Self {
+        Self { transport, to, node, idle: None, earned: None, round_trip: None }
+    }
+
+    /// Returns the length of the next piece.
+    pub(super) fn piece(&self) -> usize {
+        self.earned.filter(|(_, at)| at.elapsed() < IDLE).map_or(PIECE, |(len, _)| len)
+    }
+
+    /// Sends a call, and waits for as long as the node says that it works on it.
+    pub(super) async fn ask(
+        &mut self,
+        call: Call<C::NodeId>,
+        tail: &[u8],
+    ) -> io::Result<Reply<C::NodeId>> {
+        // The manager has a deadline for a command, and openraft cancels a snapshot.
+        let may_last = matches!(call, Call::Sync | Call::Forward { .. } | Call::Install { .. });
+        let (of, request) = self.request(call, tail)?;
+        let mut reply = Reply::Done;
+        if request.len() <= self.piece() + AROUND {
+            reply = self.exchange((of, request)).await?;
+        } else {
+            let mut at = 0;
+            while at < request.len() {
+                let end = request.len().min(at + self.piece());
+                let part = Call::Part { of, at, is_last: end == request.len() };
+                let part = self.request(part, &request.expose()[at..end])?;
+                (reply, at) = (self.exchange(part).await?, end);
+            }
+        }
+        let late = C::now() + BUSY;
+        while let Reply::Working(id) = reply {
+            if !may_last && C::now() > late {
+                return Err(io::ErrorKind::TimedOut.into());
+            }
+            reply = self.exchange(self.request(Call::Wait(id), &[])?).await?;
+        }
+        Ok(reply)
+    }
+
+    fn request(&self, call: Call<C::NodeId>, tail: &[u8]) -> io::Result<(u64, SecretBytes)> {
+        let id = new_id();
+        Ok((id, encode(id, &(&self.to, call), tail)?))
+    }
+
+    async fn exchange(
+        &mut self,
+        (id, request): (u64, SecretBytes),
+    ) -> io::Result<Reply<C::NodeId>> {
+        // A failure may mean that the link has become slower.
+        let (piece, earned, began) = (self.piece(), mem::take(&mut self.earned), C::now());
+        let (to, reply) = self.carry(request.expose()).await?;
+        let (answers, reply) = decode(&reply);
+        let (reply, _) = reply?;
+        if answers != id {
+            return Err(invalid("the reply belongs to another call"));
+        }
+        let took = began.elapsed();
+        if request.len() < PIECE / 16 {
+            self.round_trip = Some(took.min(self.round_trip.unwrap_or(took)));
+        }
+        self.earned = match took.saturating_sub(self.round_trip.unwrap_or_default()) {
+            _ if request.len() < piece => earned,
+            added if added < QUICK => Some(((piece * 2).min(MAX_REQUEST - AROUND), C::now())),
+            added if added < QUICK * 2 => Some((piece, C::now())),
+            _ => Some(((piece / 2).max(PIECE), C::now())),
+        };
+        self.idle = Some(to);
+        match reply {
+            Reply::Failed(why) => Err(io::Error::other(why)),
+            reply => Ok(reply),
+        }
+    }
+
+    /// Returns the connection with the reply.
+    async fn carry(&mut self, request: &[u8]) -> io::Result<(T::Connection, Vec<u8>)> {
+        let quarters = u32::try_from(request.len().min(PIECE) * 4 / PIECE).unwrap_or(4);
+        let limit = SHORT + LONG * quarters / 4;
+        if let Some(mut to) = self.idle.take() {
+            match within::<C, _>(limit, self.transport.call(&mut to, request)).await {
+                // A server closes connections that are idle.
+                Err(error) if error.kind() != io::ErrorKind::TimedOut => {}
+                reply => return Ok((to, reply?)),
+            }
+        }
+        let mut to = within::<C, _>(CONNECT, self.transport.connect(&self.to, &self.node)).await?;
+        // A client with a pool connects in its first call.
+        let reply = within::<C, _>(limit + CONNECT, self.transport.call(&mut to, request)).await?;
+        Ok((to, reply))
+    }
+}
+
+async fn within<C: Types, T>(
+    limit: Duration,
+    work: impl Future<Output = io::Result<T>> + Send,
+) -> io::Result<T> {
+    C::timeout(limit, work).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+}

@@ -1,0 +1,174 @@
+//! Requests that are repeated, misread, too many, or those of the fixture. They are built here from `docs/formats.md`.
+
+use nodeseal::cluster::{Labels, Outcome, Request};
+use nodeseal_openraft10::{ClusterOutcome, ManagerError};
+
+use super::*;
+
+/// The length of a message's version and id.
+const HEAD: usize = 9;
+const FAILED: u8 = 0;
+const DONE: u8 = 2;
+const TICKET: u8 = 3;
+const FORWARD: u8 = 7;
+
+/// Sends a call to the node `to`, and returns the reply's value.
+async fn ask(cluster: &Cluster, to: u8, call: &[&[u8]]) -> Vec<u8> {
+    let head = [1, 1, 2, 3, 4, 5, 6, 7, 8];
+    let request = [&head[..], &[to], &call.concat()].concat();
+    let reply = cluster.manager(to.into()).answer(&request).await;
+    reply.strip_prefix(&head).unwrap().to_vec()
+}
+
+fn number(value: u64) -> Vec<u8> {
+    postcard::to_stdvec(&value).unwrap()
+}
+
+fn from_hex(text: &str) -> Vec<u8> {
+    let digits = Vec::from_iter(text.chars().filter_map(|c| u8::try_from(c.to_digit(16)?).ok()));
+    digits.chunks(2).map(|pair| pair[0] * 16 + pair[1]).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_conversation_of_version_1_goes_as_it_was_written_down() {
+    let cluster = Cluster::started(2).await;
+    let (mut reply, mut count) = (Vec::new(), 0);
+    for line in include_str!("../../../data/network-1/conversation.txt").lines() {
+        match line.split_at_checked(1) {
+            Some((">", call)) => {
+                let (before, after) = call.split_once('T').unwrap_or((call, ""));
+                let ticket = if call.contains('T') { reply[1..].to_vec() } else { Vec::new() };
+                reply = ask(&cluster, 2, &[&from_hex(before), &ticket, &from_hex(after)]).await;
+                while let [1, id @ ..] = &reply[..] {
+                    reply = ask(&cluster, 2, &[&[1], id]).await;
+                }
+            }
+            Some(("<", value)) => {
+                let expected = from_hex(value);
+                let len = if value.ends_with('*') { expected.len() } else { reply.len() };
+                assert_eq!(reply[..len], expected, "{line}: {}", String::from_utf8_lossy(&reply));
+                count += 1;
+            }
+            _ => {}
+        }
+    }
+    assert_eq!((count, cluster.nodes[&2].rows.all()), (16, vec!["row".to_owned()]));
+    let outcome = Some(Outcome::decode(&[1, 5, 1, 0, 0]).unwrap());
+    let written = postcard::to_stdvec(&ClusterOutcome { index: 5, outcome }).unwrap();
+    assert_eq!(written, [5, 1, 5, 1, 5, 1, 0, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_for_another_node_of_another_version_or_too_long_is_refused() {
+    let cluster = Cluster::started(1).await;
+    let hello = [1, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0];
+    let changed = |at: usize| [&hello[..at], &[2], &hello[at + 1..]].concat();
+    let padded = |len: usize| [&hello[..], &vec![0; len - hello.len()]].concat();
+    for (request, expected) in [
+        (padded(MAX_REQUEST), TICKET),
+        (padded(MAX_REQUEST + 1), FAILED),
+        (changed(0), FAILED),
+        (changed(HEAD), FAILED),
+        (hello[..5].to_vec(), FAILED),
+    ] {
+        assert_eq!(cluster.manager(1).answer(&request).await[HEAD], expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_calls_that_a_node_holds_are_bounded_in_number_and_in_bytes() {
+    let cluster = Cluster::started(2).await;
+    let part = async |to, of, at: usize, bytes: &[u8]| {
+        ask(&cluster, to, &[&[2], &number(of), &number(at as u64), &[0], bytes]).await[0]
+    };
+    for of in 0..1025 {
+        assert_eq!(part(1, of, 0, b"x").await, DONE);
+    }
+    assert_eq!([part(1, 0, 1, b"x").await, part(1, 1, 1, b"x").await], [FAILED, DONE]);
+    assert_eq!(ask(&cluster, 1, &[&[0]]).await[0], FAILED);
+
+    // 136 of them exceed 128 MiB.
+    let long = vec![0; 990_000];
+    for of in 0..136 {
+        assert_eq!(part(2, of, 0, &long).await, DONE);
+    }
+    assert_eq!([part(2, 0, 1, b"").await, part(2, 1, 1, b"").await], [FAILED, DONE]);
+    // And 85 exceed 80 MiB.
+    for n in 0..85 {
+        assert_eq!(part(2, 200, n * long.len(), &long).await, if n < 84 { DONE } else { FAILED });
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_key_command_has_no_effect_also_after_an_election_and_a_restart() {
+    let mut cluster = Cluster::of(3).await;
+    let worker: nodeseal::id::NodeId = "w1".parse().unwrap();
+    *cluster.lines[&1].seen.lock().unwrap() = Some(Vec::new());
+    let create = Request::create_node(worker.clone(), Labels::new(), None);
+    cluster.manager(2).propose("alice", create).await.unwrap();
+    let seen = cluster.lines[&1].seen.lock().unwrap().take().unwrap();
+    let seen = Vec::from_iter(seen.into_iter().filter(|it| matches!(it[HEAD + 1], 0 | FORWARD)));
+    assert!(seen.iter().any(|it| it[HEAD + 1] == FORWARD));
+    cluster.manager(2).propose("alice", Request::remove_node(worker.clone())).await.unwrap();
+
+    let lead = async |cluster: &Cluster, to: u64| {
+        until(async || {
+            for id in 1..=3 {
+                cluster.manager(id).raft().trigger().transfer_leader(to).await.unwrap();
+            }
+            cluster.manager(to).sync().await.unwrap();
+            cluster.manager(to).raft().is_leader()
+        })
+        .await;
+    };
+    for round in 0..3 {
+        match round {
+            0 => {}
+            1 => lead(&cluster, 2).await,
+            _ => {
+                cluster.stop(1).await;
+                cluster.start(1).await;
+            }
+        }
+        lead(&cluster, 1).await;
+        for request in &seen {
+            let expected = if request[HEAD + 1] == FORWARD { FAILED } else { TICKET };
+            assert_eq!(cluster.manager(1).answer(request).await[HEAD], expected);
+        }
+        cluster.manager(1).sync().await.unwrap();
+        assert!(cluster.manager(1).view().node(&worker).is_none());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_command_waits_for_a_leader_that_it_cannot_reach() {
+    let cluster = Cluster::of(3).await;
+    cluster.lines[&1].is_cut.store(true, SeqCst);
+    let create = || Request::create_node("w1".parse().unwrap(), Labels::new(), None);
+    let impatient = cluster.manager(2).with_deadline(Duration::from_millis(200));
+    assert!(matches!(
+        impatient.propose("alice", create()).await,
+        Err(ManagerError::OutcomeUnknown)
+    ));
+    let manager = cluster.manager(2);
+    let proposed = tokio::spawn(async move { manager.propose("alice", create()).await });
+    cluster.stop(1).await;
+    proposed.await.unwrap().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_would_misread_an_entry_refuses_it_and_is_not_ready_until_it_accepts() {
+    let (cluster, row) = (Cluster::of(3).await, "x".repeat(2000));
+    let node = &cluster.nodes[&3];
+    cluster.lines[&3].changes_types.store(true, SeqCst);
+    cluster.write(&[1], &row).await;
+    until(async || matches!(node.alerts.lock().unwrap()[..], [Alert::EntriesRefused(_)])).await;
+    // Heartbeats do not end it.
+    sleep(Duration::from_millis(500)).await;
+    let health = node.dir.health();
+    assert!(!health.is_ready() && !health.needs_restart() && node.rows.all().is_empty());
+    // The cause names the variant.
+    assert!(cluster.has_problem(3, "entries_refused") && health.to_string().contains("`Add`"));
+    cluster.lines[&3].changes_types.store(false, SeqCst);
+    until(async || node.dir.health().is_ready() && node.rows.all() == [&*row]).await;
+}
