@@ -8,7 +8,6 @@ use crate::node::{Node, in_time};
 use crate::rows::Command;
 
 const MAX_NAME: usize = 256;
-/// An entry must reach a follower within an append's timeout of 112 ms. This takes 13 ms at 40 Mbit/s.
 const MAX_VALUE: usize = 64 << 10;
 
 /// A type of its own, in which a client cannot express a key command.

@@ -16,11 +16,12 @@ use crate::Result;
 use crate::authority::Holder;
 use crate::revoked::Revoked;
 
-/// A batch of entries has up to 1 MiB, before its encoding.
 const MAX_FRAME: usize = 4 << 20;
+/// The memory that a frame gets before any of it has arrived.
+const FIRST: usize = 16 << 10;
 /// The limit for each frame, because a link can go silent without an error.
-pub(crate) const SILENCE: Duration = Duration::from_secs(10);
-/// The limit for the work on one call, such as the installation of a snapshot.
+const SILENCE: Duration = Duration::from_secs(10);
+/// The limit for the work on one call, such as a backup.
 const LONGEST: Duration = Duration::from_secs(600);
 
 #[derive(Serialize, Deserialize)]
@@ -50,15 +51,18 @@ impl Connection {
         .await
     }
 
-    /// Frames hold keys, so the buffer wipes itself.
+    /// Frames hold keys, so the buffer wipes itself. It grows only as the frame arrives.
     pub(crate) async fn read(&mut self) -> Result<SecretBytes> {
         self.guarded(async |stream| {
             let (len, mut bytes) = (stream.read_u32_le().await? as usize, SecretBytes::new());
             if len > MAX_FRAME {
                 return Err(io::Error::other("a frame exceeds 4 MiB"));
             }
-            bytes.resize(len);
-            stream.read_exact(bytes.expose_mut()).await?;
+            while bytes.len() < len {
+                let at = bytes.len();
+                bytes.resize(len.min(FIRST.max(4 * at)));
+                stream.read_exact(&mut bytes.expose_mut()[at..]).await?;
+            }
             Ok(bytes)
         })
         .await
@@ -75,7 +79,7 @@ impl Connection {
         }
     }
 
-    pub(crate) async fn send(&mut self, message: &impl Serialize) -> Result {
+    async fn send(&mut self, message: &impl Serialize) -> Result {
         self.write(postcard::to_io(message, SecretBytes::new())?.expose()).await
     }
 
@@ -88,10 +92,6 @@ impl Connection {
 
     pub(crate) async fn call<T: DeserializeOwned>(&mut self, call: &impl Serialize) -> Result<T> {
         self.send(call).await?;
-        self.reply().await
-    }
-
-    pub(crate) async fn reply<T: DeserializeOwned>(&mut self) -> Result<T> {
         let replied = timeout(LONGEST + SILENCE, async {
             loop {
                 match self.receive().await? {

@@ -11,6 +11,7 @@ mod members;
 mod node;
 mod orders;
 mod peers;
+mod ports;
 mod remote;
 mod revoked;
 mod rows;
@@ -141,7 +142,7 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
         }
         Command::Backup { path } => match order(Order::Backup(path)).await? {
             Answer::Text(text) => Ok(writeln!(stdout(), "{text}")?),
-            Answer::Invited { .. } => Err("the node has not answered with a text".into()),
+            _ => Err("the node has not answered with a text".into()),
         },
         Command::Put { .. } if identity.as_deref().is_some_and(files::is_stdin) => {
             Err("the standard input is the value: pass the identity as a file or as <(COMMAND)"
@@ -160,15 +161,16 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
     }
 }
 
-/// Prints each node's answer. It fails if one gives none.
+/// Prints each node's answer. It fails if one gives none, or needs a restart.
 async fn ask_all(remote: &Remote, order: &Order) -> Result {
-    let mut silent = 0;
+    let (mut silent, mut broken) = (0, 0);
     for node in &remote.nodes {
         match remote.one(node, order).await {
-            Ok(text) if text.is_empty() => {
+            Ok((text, _)) if text.is_empty() => {
                 writeln!(stdout(), "node {}: nothing is pending", node.id)?
             }
-            Ok(text) => {
+            Ok((text, needs_restart)) => {
+                broken += usize::from(needs_restart);
                 text.lines().try_for_each(|it| writeln!(stdout(), "node {}: {it}", node.id))?
             }
             Err(error) => {
@@ -177,7 +179,11 @@ async fn ask_all(remote: &Remote, order: &Order) -> Result {
             }
         }
     }
-    if silent == 0 { Ok(()) } else { Err(format!("{silent} of the nodes gave no answer").into()) }
+    match (silent, broken) {
+        (0, 0) => Ok(()),
+        (0, _) => Err(format!("{broken} of the nodes must be restarted").into()),
+        _ => Err(format!("{silent} of the nodes gave no answer").into()),
+    }
 }
 
 /// A node lists its duties only once it has applied all that is committed, which includes the revocation.

@@ -1,16 +1,22 @@
 //! Changing the cluster's members, on the leader. Each change can be repeated after an interruption.
 
+use std::time::{Duration, Instant};
+
 use nodeseal::cluster::{Refusal, Request};
 use nodeseal::id::NodeId;
 use nodeseal_openraft10::ManagerError;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{BasicNode, ChangeMembers, RaftMetrics};
+use tokio::time::sleep;
 
 use crate::Result;
 use crate::authority::node_name;
 use crate::node::Node;
 use crate::revoked::ALL_NODES;
 use crate::rows::Types;
+
+/// The time in which a new node must begin to listen. It is not ready before it is a member, so nothing waits for that.
+const STARTING: Duration = Duration::from_secs(10);
 
 fn metrics(node: &Node) -> RaftMetrics<Types> {
     node.manager.raft().metrics().borrow_watched().clone()
@@ -57,8 +63,13 @@ pub(crate) async fn add(node: &Node, id: u64, address: String) -> Result {
         .into());
     }
     // Otherwise a wrong address would become a member, for which each key change waits.
-    let reached = node.tls.clone().connect(id, address.clone()).await;
-    reached.map_err(|error| format!("the leader does not reach the new node: {error}"))?;
+    let begun = Instant::now();
+    while let Err(error) = node.tls.clone().connect(id, address.clone()).await {
+        if begun.elapsed() > STARTING {
+            return Err(format!("the leader does not reach the new node: {error}").into());
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
     let added = raft.add_learner(id, BasicNode::new(address), false).await?.log_id;
     // openraft's own wait ends for a node that lacks thousands of entries, and the cluster would then wait for it.
     let has_all = |it: &RaftMetrics<Types>| {

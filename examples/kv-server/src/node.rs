@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use nodeseal::keyring::{Way, WayError};
 use nodeseal::{Identity, NodeDir};
-use nodeseal_openraft10::{config, unlock};
-use openraft::Config;
+use nodeseal_openraft10::{Network, config, unlock};
 use tokio::time::{sleep, timeout};
 
 use crate::authority::node_name;
-use crate::peers::{Manager, Network};
+use crate::peers::Manager;
 use crate::revoked::{ALL_NODES, Revoked, merge};
 use crate::rows::{Command, Rows};
 use crate::tls::{Credentials, Tls};
@@ -61,10 +60,8 @@ impl Node {
             return Err(files::at(&path.join("revoked"), why).into());
         }
         let tls = Tls::new(Credentials::new(identity.expose())?, revoked.clone());
-        let (network, rows) = (Network(tls.clone()), Rows::new(revoked));
-        // A joiner needs the entries that are written while it receives its snapshot.
-        let config = Config { max_in_snapshot_log_to_keep: 100_000, ..config() }.validate()?;
-        let manager = Manager::open_with(id, config.into(), network, &dir, keyring, rows.clone());
+        let (network, rows) = (Network::new(tls.clone()), Rows::new(revoked));
+        let manager = Manager::open_with(id, config().into(), network, &dir, keyring, rows.clone());
         let manager = manager.await?;
         Ok(Self { id, dir, manager, rows, tls })
     }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nodeseal::cluster::{Duty, KeyIntent};
+use nodeseal::id::NodeId;
 use nodeseal::keyring::Exposed;
 use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
@@ -39,20 +40,27 @@ pub(crate) enum Order {
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Answer {
     Text(String),
-    Invited { lock_record: Secret, cutoffs: Cutoffs },
+    Invited {
+        lock_record: Secret,
+        cutoffs: Cutoffs,
+    },
+    /// The status of a node that needs a restart.
+    Broken(String),
 }
 
 /// Returns `None` if another node must answer. `by` names the operator, for the audit files.
 pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option<Answer>> {
     let (manager, text) = (&node.manager, |text: String| Ok(Some(Answer::Text(text))));
     let change = async |intent| manager.change_keys(by, &intent).await.map(drop);
-    let revoke = async |name, before| {
-        let written = node.write(Command::Revoke([(name, before)].into())).await?;
-        Ok::<_, crate::Error>(written.ok_or("the leader has changed: repeat the command")?)
-    };
+    // A leader that has just taken over writes nothing until a majority has answered, so the caller must ask again.
+    let revoke = |name, before| node.write(Command::Revoke([(name, before)].into()));
     match order {
         Order::Status => {
-            let health = node.dir.health().to_string();
+            let health = node.dir.health();
+            let (answer, health): (fn(_) -> _, _) = (
+                if health.needs_restart() { Answer::Broken } else { Answer::Text },
+                health.to_string(),
+            );
             let pending = |line: &str| line.starts_with("action_pending");
             let mut lines = Vec::from_iter(
                 health
@@ -60,7 +68,7 @@ pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option
                     .map(|it| if pending(it) { "action_pending: see `duties`" } else { it }),
             );
             lines.dedup();
-            return text(format!("{}\n{}", members::describe(node), lines.join("\n")));
+            return Ok(Some(answer(format!("{}\n{}", members::describe(node), lines.join("\n")))));
         }
         Order::Duties => {
             in_time(manager.sync()).await??;
@@ -100,7 +108,8 @@ pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option
                 return Err("this id is or was a member's: choose a new one".into());
             }
             // This revokes nothing new. It records the id, so that a node which never joins is not forgotten.
-            revoke(name, cutoffs.get(ALL_NODES).copied().unwrap_or(0)).await?;
+            let before = cutoffs.get(ALL_NODES).copied().unwrap_or(0);
+            let Some(()) = revoke(name, before).await? else { return Ok(None) };
             let record = manager.view().lock_record().ok_or("the cluster is not locked")?.encode();
             return Ok(Some(Answer::Invited { lock_record: Secret(record), cutoffs }));
         }
@@ -115,13 +124,15 @@ pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option
         }
         Order::Forget(id) => {
             // First, or the node would report its keys again.
-            revoke(node_name(id), u64::MAX).await?;
+            let Some(()) = revoke(node_name(id), u64::MAX).await? else { return Ok(None) };
             members::forget(node, id).await?;
         }
         Order::Revoke(name, _) if name == by => {
             return Err("another operator must revoke your certificate".into());
         }
-        Order::Revoke(name, before) => revoke(name, before).await?,
+        Order::Revoke(name, before) => {
+            let Some(()) = revoke(name, before).await? else { return Ok(None) };
+        }
     }
     text(String::new())
 }
@@ -151,6 +162,7 @@ async fn renew(node: &Node, identity: Secret) -> Result {
 
 /// Says which command ends a pending action.
 fn advice(id: u64, duty: &Duty) -> String {
+    let names = |nodes: &[NodeId]| String::from_iter(nodes.iter().map(|node| format!(" {node}")));
     match duty {
         Duty::Maintain => "wait for this node's maintenance".to_owned(),
         Duty::Replace(Exposed::Attachment(_)) => {
@@ -164,9 +176,9 @@ fn advice(id: u64, duty: &Duty) -> String {
             "somebody has enrolled a recovery key, so pass the current unlock key to kv-server drop-recovery FILE".to_owned()
         }
         Duty::AwaitManagers(nodes) => {
-            let names = String::from_iter(nodes.iter().map(|node| format!(" {node}")));
-            format!("wait for these nodes, and start or `remove` any that are down:{names}")
+            format!("these nodes are silent, so wait, start them, or `remove` one that is gone for good:{}", names(nodes))
         }
+        Duty::AwaitActions(nodes) => format!("do the pending actions of these nodes:{}", names(nodes)),
         _ => duty.to_string(),
     }
 }

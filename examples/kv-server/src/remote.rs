@@ -89,11 +89,12 @@ impl Remote {
         }
     }
 
-    /// Gives an order that needs no leader to one node, and returns its text.
-    pub(crate) async fn one(&self, node: &Member, order: &Order) -> Result<String> {
+    /// Gives an order that needs no leader to one node, and returns its text, and whether it needs a restart.
+    pub(crate) async fn one(&self, node: &Member, order: &Order) -> Result<(String, bool)> {
         let answer = async { self.connect(node).await?.call(order).await };
         match answer.await.map_err(|it| failed(node, &it))? {
-            Some(Answer::Text(text)) => Ok(text),
+            Some(Answer::Text(text)) => Ok((text, false)),
+            Some(Answer::Broken(text)) => Ok((text, true)),
             _ => Err(failed(node, &"it has not answered with a text".into())),
         }
     }

@@ -7,28 +7,33 @@ use std::time::Duration;
 use nodeseal::NodeDir;
 use nodeseal::keyring::Way;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::block_in_place;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::authority::Role;
+use crate::connection::Connection;
 use crate::node::{self, Node};
-use crate::{Result, clients, files, log, orders, peers, tls};
+use crate::ports::{self, Seats, accept, bind, share};
+use crate::{Result, clients, files, log, orders, peers};
 
 pub(crate) async fn run(path: &Path, id: u64, listen: SocketAddr, http: SocketAddr) -> Result {
     let dir = node::describe(path, id)?;
     // First, so that a node which is locked or starting answers too.
     let probed = dir.clone();
-    tokio::spawn(accept(bind(http).await?, move |tcp| probe(probed.clone(), tcp)));
+    tokio::spawn(accept(bind(http).await?, share(1), move |tcp, _| probe(probed.clone(), tcp)));
     log::line(format!("node {id} waits for the unlock key on its standard input"));
     let key = Way::read_saved(block_in_place(files::read_stdin)?.expose())?;
     let node = Node::start(path, id, dir, key).await?;
     let mut terminate = signal(SignalKind::terminate())?;
-    let (listener, served) = (bind(listen).await?, node.clone());
+    let (listener, served, seats) = (bind(listen).await?, node.clone(), Seats::new());
     log::line(format!("node {id} listens on {listen}"));
+    // It continues during the stop, in which a leader hands over.
+    tokio::spawn(accept(listener, share(4), move |tcp, from| {
+        greet(served.clone(), seats.clone(), tcp, from)
+    }));
     tokio::select! {
-        () = accept(listener, move |tcp| serve(served.clone(), tcp)) => {}
         () = node.keep_sharing_revocations() => {}
         () = node.keep_incarnation() => {}
         _ = terminate.recv() => {}
@@ -36,33 +41,19 @@ pub(crate) async fn run(path: &Path, id: u64, listen: SocketAddr, http: SocketAd
     Ok(node.manager.stop().await?)
 }
 
-async fn bind(address: SocketAddr) -> Result<TcpListener> {
-    Ok(TcpListener::bind(address).await.map_err(|error| format!("{address}: {error}"))?)
-}
-
-/// Serves each connection in a task of its own, so that its failure ends nothing else.
-async fn accept<F>(listener: TcpListener, serve: impl Fn(TcpStream) -> F)
-where
-    F: Future<Output = Result> + Send + 'static,
-{
-    loop {
-        let Ok((tcp, from)) = listener.accept().await else {
-            // The process may lack descriptors.
-            sleep(Duration::from_millis(100)).await;
-            continue;
-        };
-        let served = serve(tcp);
-        tokio::spawn(async move {
-            if let Some(error) = served.await.err().filter(|it| !tls::is_routine(it)) {
-                log::line(format!("closed a connection from {from}: {error}"));
-            }
-        });
-    }
+/// A caller with a certificate is no stranger, so it gets a task that no stranger can end.
+async fn greet(node: Node, seats: Seats, tcp: TcpStream, from: SocketAddr) -> Result {
+    let connection = node.tls.accept(tcp).await?;
+    let seat = seats.take(connection.holders[0].role)?;
+    ports::spawn(from, async move {
+        let _seat = seat;
+        serve(node, connection).await
+    });
+    Ok(())
 }
 
 /// The role in the caller's certificate decides which type its frames are read as.
-async fn serve(node: Node, tcp: TcpStream) -> Result {
-    let mut from = node.tls.accept(tcp).await?;
+async fn serve(node: Node, mut from: Connection) -> Result {
     let caller = from.holders[0].clone();
     loop {
         match caller.role {

@@ -45,7 +45,7 @@ async fn main() -> Result {
         cluster.create(id, Protector::unlock_key(&first)).await?;
     }
     let members = BTreeMap::from([1, 2, 3].map(|id| (id, BasicNode::default())));
-    cluster.network.node(1)?.manager.raft().initialize(members).await?;
+    cluster.peers.node(1)?.manager.raft().initialize(members).await?;
     cluster.put("web", rows["web"].clone()).await?;
     let is_done = cluster.maintain().await?.is_empty();
     fact("first start: three nodes have the row", is_done && all_have(&rows))?;
@@ -127,7 +127,7 @@ async fn main() -> Result {
     rows.insert("db".to_owned(), json!({ "password": "hunter2" }));
     cluster.put("db", rows["db"].clone()).await?;
     let path = dir.path().join("m2.backup");
-    retry(async || Ok(cluster.network.node(2)?.manager.backup(&path).await?)).await?;
+    retry(async || Ok(cluster.peers.node(2)?.manager.backup(&path).await?)).await?;
     cluster.stop_all().await?;
 
     let fifth = UnlockKey::generate()?;

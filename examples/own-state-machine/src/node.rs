@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use nodeseal::keyring::{FileAnchor, Provider, Way};
 use nodeseal::{Alert, Identity, NodeDir};
-use nodeseal_openraft10::{config, unlock};
+use nodeseal_openraft10::{Network, config, unlock};
 
 use crate::Result;
-use crate::network::{Manager, Network};
+use crate::network::{Manager, Peers};
 use crate::rows::Rows;
 
 /// `anchor_path` is a file on another device, and `on_alert` wakes your operator.
@@ -31,10 +31,10 @@ pub async fn start(
     id: u64,
     dir: NodeDir,
     key: Option<Way>,
-    network: Network,
+    transport: Peers,
     rows: Rows,
 ) -> Result<Manager> {
-    let keyring = unlock(&dir, key).await?;
+    let (keyring, network) = (unlock(&dir, key).await?, Network::new(transport));
     let manager = Manager::open_with(id, config().into(), network, &dir, keyring, rows).await?;
     Ok(manager)
 }

@@ -62,7 +62,7 @@ async fn a_node_that_is_restored_on_its_old_machine_needs_a_new_anchor() -> Resu
     let cluster = three_nodes(dir.path(), &old_key).await?;
     cluster.put("web", json!(3)).await?;
     let path = dir.path().join("backup");
-    retry(async || Ok(cluster.network.node(1)?.manager.backup(&path).await?)).await?;
+    retry(async || Ok(cluster.peers.node(1)?.manager.backup(&path).await?)).await?;
     // Two hours of the timer's work.
     for _ in 0..8 {
         cluster.keyring(1)?.checkpoint()?;
@@ -84,7 +84,7 @@ async fn a_node_that_is_restored_on_its_old_machine_needs_a_new_anchor() -> Resu
     restore(5, &cluster.dir(5)?, &cluster.anchor(5))?;
     cluster.start(5, None).await?;
     assert_eq!(cluster.maintain().await?, []);
-    assert_eq!(cluster.network.node(5)?.rows.lock()["web"], json!(3));
+    assert_eq!(cluster.peers.node(5)?.rows.lock()["web"], json!(3));
     cluster.stop(5).await
 }
 
@@ -92,7 +92,7 @@ async fn three_nodes(dir: &Path, key: &UnlockKey) -> Result<Cluster> {
     let cluster = Cluster::new(dir.to_owned());
     cluster.create(1, Protector::unlock_key(key)).await?;
     let alone = BTreeMap::from([(1, BasicNode::default())]);
-    cluster.network.node(1)?.manager.raft().initialize(alone).await?;
+    cluster.peers.node(1)?.manager.raft().initialize(alone).await?;
     cluster.maintain().await?;
     cluster.join(2).await?;
     cluster.join(3).await?;

@@ -11,10 +11,10 @@ use std::time::Duration;
 use nodeseal::cluster::KeyIntent;
 use nodeseal::keyring::Way;
 use nodeseal::{Identity, NodeDir, Protector, UnlockKey};
-use nodeseal_openraft10::{Json, config, unlock};
+use nodeseal_openraft10::{Json, Network, config, unlock};
 use openraft::BasicNode;
 
-use network::{Manager, Network, Node};
+use network::{Manager, Node, Peers};
 use rows::{Command, Put, Rows};
 
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
@@ -27,20 +27,20 @@ fn node_dir(root: &Path, id: u64) -> Result<NodeDir> {
 }
 
 /// Unlocks a node with the key that the operator has typed, and starts raft on it.
-async fn start(root: &Path, id: u64, typed: &UnlockKey, network: &Network) -> Result {
+async fn start(root: &Path, id: u64, typed: &UnlockKey, peers: &Peers) -> Result {
     let (dir, rows) = (node_dir(root, id)?, Rows::default());
     let key = Way::read_saved(typed.to_text().as_bytes())?; // or from a file
     let keyring = unlock(&dir, Some(key)).await?;
-    let opening =
-        Manager::open_with(id, config().into(), network.clone(), &dir, keyring, rows.clone());
+    let network = Network::new(peers.clone());
+    let opening = Manager::open_with(id, config().into(), network, &dir, keyring, rows.clone());
     let manager = opening.await?;
-    network.up().insert(id, Node { manager, rows });
+    peers.up().insert(id, Node { manager, rows });
     Ok(())
 }
 
 /// Stops the nodes that are running.
-async fn stop_all(network: &Network) -> Result {
-    let nodes = std::mem::take(&mut *network.up());
+async fn stop_all(peers: &Peers) -> Result {
+    let nodes = std::mem::take(&mut *peers.up());
     for node in nodes.into_values() {
         node.manager.stop().await?;
     }
@@ -48,8 +48,8 @@ async fn stop_all(network: &Network) -> Result {
 }
 
 /// Waits until a node has caught up with the leader, and has no pending action.
-async fn wait_for(id: u64, network: &Network) -> Result {
-    let manager = network.node(id)?.manager;
+async fn wait_for(id: u64, peers: &Peers) -> Result {
+    let manager = peers.node(id)?.manager;
     for _ in 0..600 {
         if manager.sync().await.is_ok() && manager.duties().await?.is_empty() {
             return Ok(());
@@ -62,33 +62,33 @@ async fn wait_for(id: u64, network: &Network) -> Result {
 #[tokio::main]
 async fn main() -> Result {
     let temporary = tempfile::tempdir()?;
-    let (root, network) = (temporary.path(), Network::default());
+    let (root, peers) = (temporary.path(), Peers::default());
 
     // Create the first node. In production, the operator saves `key.to_text()` first.
     let key = UnlockKey::generate()?;
     node_dir(root, 1)?.create(Protector::unlock_key(&key), &[])?;
 
     // Start it, and found a cluster of one.
-    start(root, 1, &key, &network).await?;
-    let first = network.node(1)?.manager;
+    start(root, 1, &key, &peers).await?;
+    let first = peers.node(1)?.manager;
     first.raft().initialize(BTreeMap::from([(1, BasicNode::default())])).await?;
     first.maintain().await?; // runs by itself too, but this waits for the election
 
     // Write a value. It is encrypted and on disk when `write` returns.
     let put = Put { key: "password".into(), value: "hunter2".into() };
     first.write(Command::Put(Json::new(&put)?)).await??;
-    println!("node 1 has {}", network.node(1)?.rows.lock()["password"]);
+    println!("node 1 has {}", peers.node(1)?.rows.lock()["password"]);
 
     // Add two nodes.
     let record = first.view().lock_record().cloned().ok_or("the cluster is not locked")?;
     for id in [2, 3] {
         node_dir(root, id)?.create(Protector::lock_record(&record), &[])?;
-        start(root, id, &key, &network).await?;
+        start(root, id, &key, &peers).await?;
         first.raft().add_learner(id, BasicNode::default(), true).await?;
-        wait_for(id, &network).await?;
+        wait_for(id, &peers).await?;
     }
     first.raft().change_membership(BTreeSet::from([1, 2, 3]), false).await?;
-    println!("node 3 has {}", network.node(3)?.rows.lock()["password"]);
+    println!("node 3 has {}", peers.node(3)?.rows.lock()["password"]);
 
     // Rotate the unlock key. "alice" is the operator's name, for the audit files.
     let new_key = UnlockKey::generate()?;
@@ -96,26 +96,26 @@ async fn main() -> Result {
     println!("pending: {:?}", first.duties().await?);
     first.change_keys("alice", &KeyIntent::confirm(&new_key)).await?;
     for id in 1..=3 {
-        wait_for(id, &network).await?;
+        wait_for(id, &peers).await?;
     }
     println!("every node uses the new key");
 
     // Stop all nodes. A clone of a manager or of its keyring would keep the files locked.
     drop(first);
-    stop_all(&network).await?;
+    stop_all(&peers).await?;
 
     // Only the new key starts them again.
-    let refusal = start(root, 1, &key, &network).await.err().ok_or("the old key still works")?;
+    let refusal = start(root, 1, &key, &peers).await.err().ok_or("the old key still works")?;
     assert!(matches!(refusal.downcast_ref(), Some(nodeseal::keyring::WayError::Wrong)));
     println!("with the old key: {refusal}");
     for id in 1..=3 {
-        start(root, id, &new_key, &network).await?;
+        start(root, id, &new_key, &peers).await?;
     }
-    wait_for(3, &network).await?;
-    assert_eq!(network.node(3)?.rows.lock()["password"], "hunter2");
+    wait_for(3, &peers).await?;
+    assert_eq!(peers.node(3)?.rows.lock()["password"], "hunter2");
     println!("after the reboot, node 3 still has the value");
 
-    stop_all(&network).await
+    stop_all(&peers).await
 }
 
 #[test]

@@ -11,8 +11,8 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// A node's call that forwards an empty key command: the third variant, and no bytes.
-pub(crate) const FORWARD: &[u8] = &[2, 0];
+/// A hello to node 1, which every node answers for another node: a version, the call's id, the receiver, and the first variant.
+pub(crate) const HELLO: &[u8] = &[1, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0];
 
 #[derive(Serialize)]
 pub(crate) enum Request<'a> {
@@ -81,6 +81,17 @@ impl Caller {
                 Reply::Failed(why) => return Err(io::Error::other(why)),
             }
         }
+    }
+
+    /// Forwards a key command to node 1, and returns `false` if that has failed.
+    pub(crate) fn forward(&mut self, command: &[u8]) -> bool {
+        let ticket = self.exchange(HELLO).unwrap().split_off(10);
+        let mut reply = self.exchange(&[&HELLO[..10], &[7], &ticket, command].concat()).unwrap();
+        // The node is still working.
+        while reply[9] == 1 {
+            reply = self.exchange(&[&HELLO[..10], &reply[9..]].concat()).unwrap();
+        }
+        reply[9] != 0
     }
 
     /// Returns the outer `None` if the node does not lead.

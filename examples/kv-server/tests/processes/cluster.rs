@@ -82,6 +82,10 @@ pub(crate) struct Cluster {
     /// The number of the current unlock key, whose file is `key.N`.
     pub(crate) key: u32,
     keys: u32,
+    /// The limit of file descriptors for the nodes that start from now on.
+    pub(crate) descriptors: Option<u32>,
+    /// The directories of the nodes that have left `machines`.
+    pub(crate) moved: BTreeMap<u64, String>,
 }
 
 impl Cluster {
@@ -129,6 +133,8 @@ impl Cluster {
             identities,
             key: 0,
             keys: 0,
+            descriptors: None,
+            moved: BTreeMap::new(),
         };
         cluster.create(1, &format!("found {} key.0", cluster.front(1)));
         cluster.start(1);
@@ -256,10 +262,14 @@ impl Cluster {
     }
 
     pub(crate) fn spawn_with(&mut self, id: u64, key: impl Into<Stdio>, errors: impl Into<Stdio>) {
-        let mut command = Command::new(PROGRAM);
+        let limit = self.descriptors.map_or(String::new(), |it| format!("ulimit -n {it};"));
+        let mut command = Command::new("sh");
         command.args([
+            "-c",
+            &format!(r#"{limit} exec "$0" "$@""#),
+            PROGRAM,
             "run",
-            &format!("machines/{id}"),
+            self.moved.get(&id).unwrap_or(&format!("machines/{id}")),
             &id.to_string(),
             &self.address(id),
             &self.probes(id),

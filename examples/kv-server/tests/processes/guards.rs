@@ -1,13 +1,16 @@
 //! Callers who may not, frames that are malformed, and an operator's slips.
 
+use std::collections::VecDeque;
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::Duration;
 
 use nodeseal::cluster::Request as ClusterRequest;
 use nodeseal::{LockRecord, UnlockKey};
 use nodeseal_openraft10::ClusterCommand;
 
-use crate::caller::{Caller, FORWARD, Request, is_closed};
+use crate::caller::{Caller, HELLO, Request, is_closed};
 use crate::cluster::{Cluster, http};
 
 fn lock_version(cluster: &Cluster) -> String {
@@ -30,9 +33,9 @@ fn a_caller_without_a_certificate_of_the_ca_is_refused() {
     for own in [None, Some(&cluster.read("foreign")[..]), Some(&foreign_node)] {
         let mut caller =
             Caller::connect(&cluster.address(1), 1, &cluster.read("web"), own).unwrap();
-        assert!(is_closed(caller.exchange(FORWARD)));
+        assert!(is_closed(caller.exchange(HELLO)));
     }
-    cluster.as_peer(1, 1).exchange(FORWARD).unwrap();
+    cluster.as_peer(1, 1).exchange(HELLO).unwrap();
     cluster.verify();
 }
 
@@ -103,7 +106,7 @@ fn a_thiefs_recovery_key_goes_with_the_leak() {
     let stolen = nodeseal::RecoveryKey::generate().unwrap();
     let record = LockRecord::locked(0, &key).with_recovery(&stolen.card()).unwrap();
     let command = ClusterCommand::new("thief", ClusterRequest::set_lock(record)).unwrap();
-    cluster.as_peer(1, 1).exchange(&postcard::to_stdvec(&(2_u8, command)).unwrap()).unwrap();
+    assert!(cluster.as_peer(1, 1).forward(command.encoded()));
     let has = |cluster: &Cluster, count: u8| {
         let line = format!("nodeseal_recovery_keys{{scope=\"cluster\"}} {count}");
         http(&cluster.probes(1), "/metrics").unwrap().1.contains(&line)
@@ -122,8 +125,10 @@ fn neither_a_client_nor_an_operator_can_send_a_key_command() {
     let (before, key) = (lock_version(&cluster), UnlockKey::generate().unwrap());
     let request = ClusterRequest::set_lock(LockRecord::locked(1, &key));
     let command = ClusterCommand::new("thief", request).unwrap();
-    // The third variant is `Keys` of the log's commands, and `Forward` of a node's calls.
-    let frames = [postcard::to_stdvec(&(2_u8, command)).unwrap(), vec![2, 3, 1, 2, 3]];
+    // The third variant is `Keys` of the log's commands, and the eighth is `Forward` of a node's calls.
+    let ticket = cluster.as_peer(1, 1).exchange(HELLO).unwrap().split_off(10);
+    let forward = [&HELLO[..10], &[7], &ticket, command.encoded()].concat();
+    let frames = [postcard::to_stdvec(&(2_u8, command)).unwrap(), vec![2, 3, 1, 2, 3], forward];
     for (name, frame) in
         ["web", "alice"].iter().flat_map(|name| frames.iter().map(move |it| (name, it)))
     {
@@ -134,8 +139,7 @@ fn neither_a_client_nor_an_operator_can_send_a_key_command() {
     let leak = postcard::to_stdvec(&(4_u8, key.to_text().as_bytes())).unwrap();
     assert!(is_closed(cluster.client.connect(1).unwrap().exchange(&leak)));
     // The same caller with a node's certificate is told that the command is bad, and stops nothing either.
-    let refused = cluster.as_peer(1, 1).call::<()>(&(2_u8, &[1_u8, 2, 3][..])).unwrap_err();
-    assert_eq!(refused.kind(), std::io::ErrorKind::Other);
+    assert!(!cluster.as_peer(1, 1).forward(&[1, 2, 3]));
     assert_eq!(cluster.do_duties(|_, _| ()), [""; 0]);
     assert_eq!(lock_version(&cluster), before);
 
@@ -151,7 +155,10 @@ fn a_malformed_frame_ends_only_its_connection() {
     for own in [cluster.read("web"), cluster.read("alice"), cluster.identities[&1].clone()] {
         let connect = || Caller::connect(&cluster.address(1), 1, &own, Some(&own)).unwrap();
         for frame in [&[][..], &[200], &[0xff; 40], &[2, 9, 1], &[2, 0, 0], &[1; 100_000]] {
-            assert!(is_closed(connect().exchange(frame)), "{:?}", frame.first());
+            // A node is told that its call has failed.
+            let (reply, is_node) = (connect().exchange(frame), own == cluster.identities[&1]);
+            let is_refused = if is_node { reply.unwrap()[9] == 0 } else { is_closed(reply) };
+            assert!(is_refused, "{:?}", frame.first());
             assert_eq!(other.ask(&Request::Peek("absent")).unwrap(), Some(None));
         }
         let mut caller = connect();
@@ -163,6 +170,63 @@ fn a_malformed_frame_ends_only_its_connection() {
         let _ = tcp.write_all(&[0xfe; 20_000]).and_then(|()| tcp.read_to_end(&mut Vec::new()));
     }
     cluster.verify();
+}
+
+#[test]
+fn strangers_and_idle_clients_starve_neither_the_log_nor_a_peer() {
+    let mut cluster = Cluster::of(2);
+    cluster.descriptors = Some(256);
+    for id in [1, 2] {
+        cluster.kill(id);
+        cluster.start(id);
+    }
+    let (leader, is_done) = (cluster.leader(), AtomicBool::new(false));
+    let memory = |cluster: &Cluster| {
+        let status =
+            std::fs::read_to_string(format!("/proc/{}/statm", cluster.running[&leader].id()));
+        status.unwrap().split(' ').nth(1).unwrap().parse::<u64>().unwrap() << 12
+    };
+    let (before, mut idle) = (memory(&cluster), Vec::new());
+    for _ in 0..120 {
+        let mut client = cluster.client.connect(leader).unwrap();
+        let _ = client.0.write_all(&(4_u32 << 20).to_le_bytes());
+        idle.push(client);
+    }
+    assert!(memory(&cluster) < before + (100 << 20));
+    // The clients have no seat left, but the others do.
+    cluster.run("status").unwrap();
+    drop(idle);
+
+    let ports = [cluster.address(leader), cluster.probes(leader)];
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let mut idle = VecDeque::new();
+            for port in ports.iter().cycle().take_while(|_| !is_done.load(SeqCst)) {
+                idle.extend(TcpStream::connect(port));
+                if idle.len() > 600 {
+                    idle.pop_front();
+                    std::thread::sleep(Duration::from_millis(5));
+                }
+            }
+        });
+        let _done = SetOnDrop(&is_done);
+        // The peer connects again, and the log begins a new segment.
+        cluster.kill(3 - leader);
+        cluster.start(3 - leader);
+        cluster.fill("large", 300, 60_000);
+        crate::until(|| http(&ports[1], "/ready").is_ok_and(|it| it.0 == 200));
+    });
+    let log = String::from_utf8(cluster.read(&format!("machines/{leader}.log"))).unwrap();
+    assert!(!log.contains("alert"), "{log}");
+    cluster.verify();
+}
+
+struct SetOnDrop<'a>(&'a AtomicBool);
+
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, SeqCst);
+    }
 }
 
 #[test]

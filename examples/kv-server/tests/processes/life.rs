@@ -7,7 +7,7 @@ use std::thread;
 
 use nix::sys::signal::Signal;
 
-use crate::caller::{Caller, FORWARD, is_closed};
+use crate::caller::{Caller, HELLO, is_closed};
 use crate::cluster::{Cluster, PROGRAM, http, new_host};
 use crate::until;
 
@@ -20,7 +20,7 @@ impl Cluster {
 
     #[track_caller]
     pub(crate) fn assert_refuses(&self, id: u64, other: u64) {
-        assert!(is_closed(self.as_peer(id, other).exchange(FORWARD)), "{id} accepts {other}");
+        assert!(is_closed(self.as_peer(id, other).exchange(HELLO)), "{id} accepts {other}");
     }
 
     /// Returns `true` if a stopped node starts with the unlock key of this number.
@@ -84,8 +84,8 @@ fn after_a_leak_every_node_refuses_the_old_certificates_also_after_a_restart() {
     let mut cluster = Cluster::of(3);
     let thieves = [1, 2, 3].map(|id| {
         let mut thief = cluster.as_peer(id, 1);
-        thief.exchange(FORWARD).unwrap();
-        thread::spawn(move || until(|| is_closed(thief.exchange(FORWARD))))
+        thief.exchange(HELLO).unwrap();
+        thread::spawn(move || until(|| is_closed(thief.exchange(HELLO))))
     });
     // It misses the leak, and the new certificates of the others.
     cluster.kill(3);
@@ -98,7 +98,14 @@ fn after_a_leak_every_node_refuses_the_old_certificates_also_after_a_restart() {
         cluster.repeat(&format!("renew {id} {two}"));
     }
     thieves.into_iter().for_each(|thief| thief.join().unwrap());
-    cluster.as_peer(1, 3).exchange(FORWARD).unwrap();
+    cluster.as_peer(1, 3).exchange(HELLO).unwrap();
+    // Only the node that is down may be removed.
+    let duties = cluster.repeat(&format!("duties {two}"));
+    let mut removable = duties.lines().filter(|line| line.contains("`remove`"));
+    assert!(
+        removable.clone().count() == 2 && removable.all(|it| it.ends_with(": node-3")),
+        "{duties}"
+    );
     cluster.start_with(3, 0);
     let done = cluster.do_duties(|cluster, command| {
         // No old certificate may see the last key.
@@ -258,5 +265,30 @@ fn a_rotated_audit_file_is_reported_and_its_restart_leaves_nothing_pending() {
     drop((store, keyring));
     cluster.start(1);
     assert!(cluster.do_duties(|_, _| ()).is_empty());
+    cluster.verify();
+}
+
+#[test]
+fn status_fails_for_a_node_that_needs_a_restart_and_still_prints_it() {
+    let cluster = Cluster::of(1);
+    cluster.run("status").unwrap();
+    let files = std::fs::read_dir(cluster.path("machines/1/raft")).unwrap();
+    let segments =
+        files.map(|it| it.unwrap().path()).filter(|it| it.extension() == Some("wal".as_ref()));
+    segments.for_each(|path| std::fs::remove_file(path).unwrap());
+    until(|| http(&cluster.probes(1), "/live").unwrap().0 == 503);
+    let status = cluster.run_with("status", b"");
+    assert!(!status.status.success() && status.stdout.starts_with(b"node 1: "));
+}
+
+#[test]
+fn add_waits_for_a_node_that_is_about_to_listen() {
+    let mut cluster = Cluster::of(1);
+    cluster.create(2, "invite 2");
+    let mut add = cluster.command(&format!("add {}", cluster.front(2))).spawn().unwrap();
+    thread::sleep(std::time::Duration::from_secs(1));
+    cluster.start(2);
+    assert!(add.wait().unwrap().success());
+    cluster.client.members.lock().unwrap().push(2);
     cluster.verify();
 }

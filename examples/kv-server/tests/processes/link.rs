@@ -15,7 +15,8 @@ pub(crate) struct Link {
     pub(crate) carried: AtomicU64,
     /// A connection that carries anything while this is set never carries more, and is never closed.
     pub(crate) is_silent: AtomicBool,
-    /// This counts down with each new connection. The one that takes it to 0 breaks in place of its first reply.
+    /// This counts down with each new connection. The one that takes it to 0 breaks in place of its second reply,
+    /// which is that to a key command.
     pub(crate) lose_reply: AtomicU64,
     free_at: Mutex<Option<Instant>>,
     silenced: Mutex<Vec<TcpStream>>,
@@ -37,7 +38,7 @@ impl Link {
 
     fn join(self: &Arc<Self>, caller: TcpStream, node: TcpStream) {
         let loses = self.lose_reply.fetch_update(SeqCst, SeqCst, |it| it.checked_sub(1)) == Ok(1);
-        // In TLS 1.3, the node's first bytes after the caller's second turn are its reply.
+        // In TLS 1.3, the node's first bytes after the caller's second turn are its first reply.
         let (turns, is_dead) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
         for (is_inward, from, to) in [(true, &caller, &node), (false, &node, &caller)] {
             let [mut from, mut to] = [from, to].map(|it| it.try_clone().unwrap());
@@ -58,7 +59,7 @@ impl Link {
                     if is_inward {
                         link.carry(len as u64);
                     }
-                    let is_lost = loses && turns.load(SeqCst) > 3;
+                    let is_lost = loses && turns.load(SeqCst) > 5;
                     if len == 0 || is_lost || to.write_all(&buffer[..len]).is_err() {
                         return drop(to.shutdown(Shutdown::Both));
                     }

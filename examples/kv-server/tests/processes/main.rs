@@ -7,6 +7,7 @@
 
 mod caller;
 mod cluster;
+mod disks;
 mod guards;
 mod life;
 mod link;

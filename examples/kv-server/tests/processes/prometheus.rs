@@ -49,15 +49,17 @@ impl Drop for Prometheus {
 #[ignore = "nemesis: it needs Prometheus"]
 fn a_leak_raises_an_alert_which_its_last_duty_ends() {
     const PENDING: &str = r#"ALERTS{alertname="NodesealActionPending"}"#;
+    const LEAK: &str = r#"ALERTS{alertname="NodesealLeakUnfinished",severity="critical"}"#;
     let mut cluster = Cluster::of(3);
     let prometheus = Prometheus::start(&cluster);
     until(|| prometheus.count("nodeseal_ready == 1") == Some(3));
     until(|| prometheus.count(PENDING) == Some(0));
     let key = cluster.new_key();
     cluster.repeat(&format!("leak {key}"));
-    let done = cluster.do_duties(|_, _| until(|| prometheus.count(PENDING) == Some(3)));
+    let counts = || [PENDING, LEAK].map(|query| prometheus.count(query));
+    let done = cluster.do_duties(|_, _| until(|| counts() == [Some(3); 2]));
     assert_eq!(done.len(), 5, "{done:?}");
-    until(|| prometheus.count(PENDING) == Some(0));
+    until(|| counts() == [Some(0); 2]);
     assert_eq!(prometheus.count("nodeseal_pending_actions == 0"), Some(3));
     cluster.verify();
 }
