@@ -22,6 +22,7 @@ tests:
   - name: a node that needs a restart, also just after it
     interval: 1m
     input_series:
+      - { series: 'up{job="prod", instance="dead"}', values: 1x30 }
       - { series: 'nodeseal_needs_restart{job="prod", instance="dead"}', values: 0 1 stale 0x30 }
       - { series: 'nodeseal_ready{job="prod", instance="dead"}', values: 1 0 stale 1x30 }
       - { series: 'nodeseal_needs_restart{job="prod", instance="good"}', values: 0x30 }
@@ -264,3 +265,98 @@ tests:
         exp_samples:
           - { labels: '{alertname="NodesealMemoryNotLocked", instance="swappable"}', value: 1 }
           - { labels: '{alertname="NodesealMemoryNotLocked", instance="ordinary"}', value: 1 }
+
+  - name: a member or a cluster that leaves the targets, but not a removed member
+    interval: 1m
+    input_series:
+      - { series: 'up{job="prod", instance="m1"}', values: 1x30 }
+      - { series: 'nodeseal_raft_members{job="prod", instance="m1"}', values: 2x30 }
+      - { series: 'up{job="prod", instance="m2"}', values: 1x5 stale }
+      - { series: 'nodeseal_raft_members{job="prod", instance="m2"}', values: 2x5 stale }
+      - { series: 'up{job="shrunk", instance="m1"}', values: 1x30 }
+      - { series: 'nodeseal_raft_members{job="shrunk", instance="m1"}', values: 2x5 1x25 }
+      - { series: 'up{job="shrunk", instance="m2"}', values: 1x5 stale }
+      - { series: 'nodeseal_raft_members{job="shrunk", instance="m2"}', values: 2x5 stale }
+      - { series: 'up{job="gone", instance="m1"}', values: 1x5 stale }
+      - { series: 'nodeseal_ready{job="gone", instance="m1"}', values: 1x5 stale }
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples: []
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 12m
+        exp_samples:
+          - { labels: '{alertname="NodesealMemberMissing", job="prod"}', value: 1 }
+          - { labels: '{alertname="NodesealClusterMissing", job="gone"}', value: 1 }
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="NodesealMemberMissing", job="prod"}', value: 1 }
+          - { labels: '{alertname="NodesealClusterMissing", job="gone"}', value: 1 }
+
+  - name: a labeled node that has never answered
+    interval: 1m
+    input_series:
+      - { series: 'up{job="prod", instance="never", nodeseal="true"}', values: 0x10 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{alertname="NodesealDown", instance="never"}', value: 1 }
+
+  - name: a node that crashes between scrapes, or misses many, but not one restart
+    interval: 1m
+    input_series:
+      - { series: 'up{job="prod", instance="loop"}', values: 1x30 }
+      - { series: 'nodeseal_start_timestamp_seconds{job="prod", instance="loop"}', values: 0x4 300x4 600x4 900x4 1200x4 }
+      - { series: 'up{job="prod", instance="flaky"}', values: 1x3 0 1x3 0 1x3 0 1x3 0 1x3 0 }
+      - { series: 'nodeseal_ready{job="prod", instance="flaky"}', values: 1x3 stale 1x3 stale 1x3 stale 1x3 stale 1x3 stale }
+      - { series: 'up{job="prod", instance="once"}', values: 1x4 0 1x20 }
+      - { series: 'nodeseal_start_timestamp_seconds{job="prod", instance="once"}', values: 0x4 stale 300x20 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 24m
+        exp_samples:
+          - { labels: '{alertname="NodesealCrashLoop", instance="loop"}', value: 1 }
+          - { labels: '{alertname="NodesealScrapesFailing", instance="flaky"}', value: 1 }
+
+  - name: a node that is ready in one scrape of four
+    interval: 1m
+    input_series:
+      - { series: 'up{job="prod", instance="m1"}', values: 1x30 }
+      - { series: 'nodeseal_ready{job="prod", instance="m1"}', values: 0 0 0 1 0 0 0 1 0 0 0 1 0 0 0 1 0 0 0 1 0 0 0 1 0 0 0 1 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 23m
+        exp_samples:
+          - { labels: '{alertname="NodesealNotReady", instance="m1"}', value: 1 }
+
+  - name: lasting problems although one scrape in twelve fails, also at that scrape
+    interval: 1m
+    input_series:
+      - { series: 'nodeseal_leak_unfinished{job="prod", instance="m1"}', values: 1x10 stale 1x10 stale 1x10 stale 1x10 stale }
+      - { series: 'nodeseal_pending_actions{job="prod", instance="m1"}', values: 2x10 stale 2x10 stale 2x10 stale 2x10 stale }
+      - { series: 'nodeseal_provider_can_unlock{job="prod", instance="m1", provider="kms"}', values: 0x10 stale 0x10 stale 0x10 stale 0x10 stale }
+      - { series: 'nodeseal_problem{job="prod", instance="m1", kind="anchor_failed"}', values: 1x10 stale 1x10 stale 1x10 stale 1x10 stale }
+      - { series: 'nodeseal_active_dek_created_timestamp_seconds{job="prod", instance="m1"}', values: -3110400x10 stale -3110400x10 stale -3110400x10 stale -3110400x10 stale }
+      - { series: 'nodeseal_retiring_deks{job="prod", instance="m1"}', values: 1x10 stale 1x10 stale 1x10 stale 1x10 stale }
+      - { series: 'nodeseal_reseal_remaining_bytes{job="prod", instance="m1"}', values: 9000x10 stale 9000x10 stale 9000x10 stale 9000x10 stale }
+      - { series: 'nodeseal_lock_record_version{job="prod", instance="m1"}', values: 1x10 stale 1x10 stale 1x10 stale 1x10 stale }
+      - { series: 'nodeseal_lock_record_version{job="prod", instance="m2"}', values: 2x10 stale 2x10 stale 2x10 stale 2x10 stale }
+      - { series: 'nodeseal_recovery_keys{job="prod", instance="m1", scope="node"}', values: 1 0x9 stale 0x10 stale 0x10 stale 0x10 stale }
+      - { series: 'nodeseal_problem{job="prod", instance="m1", kind="disk_full"}', values: 1x10 stale 1x10 stale 1x10 stale 1x10 stale }
+      - { series: 'nodeseal_secret_memory_bytes{job="prod", instance="m1", protection="ordinary"}', values: 4096x10 stale 4096x10 stale 4096x10 stale 4096x10 stale }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 35m
+        exp_samples:
+          - { labels: '{alertname="NodesealLeakUnfinished", instance="m1"}', value: 1 }
+          - { labels: '{alertname="NodesealActionPending", instance="m1"}', value: 1 }
+          - { labels: '{alertname="NodesealProviderCannotUnlock", instance="m1"}', value: 1 }
+          - { labels: '{alertname="NodesealTaskFailing", instance="m1"}', value: 1 }
+          - { labels: '{alertname="NodesealDekTooOld", instance="m1"}', value: 1 }
+          - { labels: '{alertname="NodesealResealingStuck", instance="m1"}', value: 1 }
+          - { labels: '{alertname="NodesealUnlockKeyBehind", instance="m1"}', value: 1 }
+          - { labels: '{alertname="NodesealRecoveryKeyRemoved", instance="m1"}', value: 1 }
+          - { labels: '{alertname="NodesealDiskErrors", instance="m1"}', value: 1 }
+          - { labels: '{alertname="NodesealMemoryNotLocked", instance="m1"}', value: 1 }

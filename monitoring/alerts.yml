@@ -1,14 +1,49 @@
 # Prometheus's alert rules for the metrics of `NodeDir::health`. They expect one job for each cluster.
 # docs/book/src/operate/runbook.md says what to do about each alert.
+#
+# A failed scrape ends a series, and would restart each `for`. So the rules read the last value within ten minutes.
 groups:
   - name: nodeseal
     rules:
       - alert: NodesealDown
-        expr: up == 0 and on (job) present_over_time(nodeseal_ready[7d])
+        # The label finds a job that has never answered, and the alert's own series one that has not for a week.
+        expr: |
+          up == 0 and on (job) (
+            present_over_time(nodeseal_ready[7d])
+            or up{nodeseal="true"}
+            or present_over_time(ALERTS{alertname="NodesealDown", alertstate="firing"}[1d])
+          )
         for: 5m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} does not answer."
+
+      - alert: NodesealMemberMissing
+        # The smallest count is that of a node which has seen the latest removal. A new node has none yet.
+        expr: min by (job) (last_over_time(nodeseal_raft_members[10m]) > 0) > count by (job) (up)
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.job }} has more members than targets."
+
+      - alert: NodesealClusterMissing
+        expr: count by (job) (present_over_time(nodeseal_ready[7d])) unless on (job) up
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.job }} has no targets any more."
+
+      - alert: NodesealCrashLoop
+        expr: changes(nodeseal_start_timestamp_seconds[30m]) >= 3
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has started three times in half an hour."
+
+      - alert: NodesealScrapesFailing
+        expr: changes(up[30m]) >= 8 and on (job) present_over_time(nodeseal_ready[7d])
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} often does not answer."
 
       - alert: NodesealNeedsRestart
         # The window outlasts the restart, so that a crash loop shows.
@@ -20,12 +55,16 @@ groups:
       - alert: NodesealNotReady
         # The windows bridge the gaps of a crash loop, and `up` leaves out a node that is no longer a target.
         expr: |
-          last_over_time(nodeseal_ready[10m]) == 0 and on (job, instance) up
+          (
+            last_over_time(nodeseal_ready[10m]) == 0
+            or avg_over_time(nodeseal_ready[15m]) <= 0.5 and changes(nodeseal_ready[15m]) >= 3
+          )
+          and on (job, instance) up
           unless last_over_time(nodeseal_needs_restart[10m]) == 1
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} is locked, is held up or has no leader."
+          summary: "{{ $labels.instance }} is locked, is held up, is behind or has no leader."
 
       - alert: NodesealAutolockOff
         expr: last_over_time(nodeseal_problem{kind="autolock_off"}[1h]) == 1 and on (job, instance) up
@@ -33,15 +72,22 @@ groups:
         annotations:
           summary: "The next start of {{ $labels.instance }} will refuse its key file."
 
+      - alert: NodesealLeakUnfinished
+        expr: last_over_time(nodeseal_leak_unfinished[10m]) == 1
+        for: 15m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} or its cluster still uses a key that has leaked."
+
       - alert: NodesealProviderCannotUnlock
-        expr: nodeseal_provider_can_unlock == 0
+        expr: last_over_time(nodeseal_provider_can_unlock[10m]) == 0
         for: 15m
         labels: { severity: warning }
         annotations:
           summary: "The provider {{ $labels.provider }} would not unlock {{ $labels.instance }}."
 
       - alert: NodesealTaskFailing
-        expr: nodeseal_problem{kind=~"provider_outdated|anchor_failed|rotation_failed|maintenance_failed"} == 1
+        expr: last_over_time(nodeseal_problem{kind=~"provider_outdated|anchor_failed|rotation_failed|maintenance_failed"}[10m]) == 1
         # The anchor's second attempt comes after 15 minutes.
         for: 20m
         labels: { severity: warning }
@@ -49,7 +95,7 @@ groups:
           summary: "{{ $labels.instance }} has the problem {{ $labels.kind }}."
 
       - alert: NodesealActionPending
-        expr: nodeseal_pending_actions > 0
+        expr: last_over_time(nodeseal_pending_actions[10m]) > 0
         # The maintenance ends some actions by itself.
         for: 15m
         labels: { severity: warning }
@@ -58,14 +104,14 @@ groups:
 
       - alert: NodesealDekTooOld
         # A `NodeDir` rotates after 30 days. If you have set another age, change this limit.
-        expr: time() - nodeseal_active_dek_created_timestamp_seconds > 35 * 24 * 3600
+        expr: time() - last_over_time(nodeseal_active_dek_created_timestamp_seconds[10m]) > 35 * 24 * 3600
         for: 15m
         labels: { severity: warning }
         annotations:
           summary: "The data encryption key of {{ $labels.instance }} is overdue for rotation."
 
       - alert: NodesealResealingStuck
-        expr: nodeseal_retiring_deks > 0 and changes(nodeseal_reseal_remaining_bytes[15m]) == 0
+        expr: last_over_time(nodeseal_retiring_deks[10m]) > 0 and changes(nodeseal_reseal_remaining_bytes[15m]) == 0
         for: 30m
         labels: { severity: warning }
         annotations:
@@ -73,7 +119,7 @@ groups:
 
       - alert: NodesealUnlockKeyBehind
         expr: |
-          nodeseal_lock_record_version
+          last_over_time(nodeseal_lock_record_version[10m])
           < on (job) group_left () max by (job) (last_over_time(nodeseal_lock_record_version[1h]))
         for: 15m
         labels: { severity: warning }
@@ -87,18 +133,19 @@ groups:
         expr: |
           (
             max by (job, scope) (
-              nodeseal_recovery_keys{scope="cluster"} unless on (job, instance)
-              nodeseal_lock_record_version < on (job) group_left () max by (job) (nodeseal_lock_record_version)
+              last_over_time(nodeseal_recovery_keys{scope="cluster"}[10m]) unless on (job, instance)
+              last_over_time(nodeseal_lock_record_version[10m])
+              < on (job) group_left () max by (job) (last_over_time(nodeseal_lock_record_version[10m]))
             ) == 0
-            or nodeseal_recovery_keys{scope="node"} == 0
+            or last_over_time(nodeseal_recovery_keys{scope="node"}[10m]) == 0
           )
           and on (job, instance, scope) (
             max by (job, scope) (max_over_time(nodeseal_recovery_keys{scope="cluster"}[7d])) > 0
             or max_over_time(nodeseal_recovery_keys{scope="node"}[7d]) > 0
             or present_over_time(ALERTS{alertname="NodesealRecoveryKeyRemoved"}[7d])
-            or label_replace(max by (job) (nodeseal_problem{kind="recovery_key_lost"}) == 1, "scope", "cluster", "", "")
+            or label_replace(max by (job) (last_over_time(nodeseal_problem{kind="recovery_key_lost"}[10m])) == 1, "scope", "cluster", "", "")
           )
-          unless label_replace(max by (job) (nodeseal_problem{kind="recovery_key_lost"}) == 0, "scope", "cluster", "", "")
+          unless label_replace(max by (job) (last_over_time(nodeseal_problem{kind="recovery_key_lost"}[10m])) == 0, "scope", "cluster", "", "")
         for: 15m
         labels: { severity: warning }
         annotations:
@@ -115,8 +162,8 @@ groups:
         # `increase` misses an error before the first scrape.
         expr: |
           increase(nodeseal_store_errors_total[15m]) > 0
-          or (nodeseal_store_errors_total > 0 unless last_over_time(nodeseal_store_errors_total[1h] offset 15m))
-          or nodeseal_problem{kind="disk_full"} == 1
+          or (last_over_time(nodeseal_store_errors_total[10m]) > 0 unless last_over_time(nodeseal_store_errors_total[1h] offset 15m))
+          or last_over_time(nodeseal_problem{kind="disk_full"}[10m]) == 1
         labels: { severity: warning }
         annotations:
           summary: "The disk of {{ $labels.instance }} is full or failing."
@@ -129,7 +176,7 @@ groups:
           summary: "{{ $labels.instance }} has replaced a damaged file with its other copy."
 
       - alert: NodesealMemoryNotLocked
-        expr: sum without (protection) (nodeseal_secret_memory_bytes{protection!="locked"}) > 0
+        expr: sum without (protection) (last_over_time(nodeseal_secret_memory_bytes{protection!="locked"}[10m])) > 0
         for: 15m
         labels: { severity: warning }
         annotations:
