@@ -325,6 +325,22 @@ fn parsers(seeds: &mut Seeds) {
         "snapshot-3",
         [3_u8, 1, 5, 0, 9, 0, 1, 1, 1, 1, 1, 1, 97, 1, 115, 146, 251, 54, 95],
     );
+    let calls: [(&str, &[&[u8]]); 6] = [
+        ("votes", &[b"\x04\x01\x03\x01\x01\0\0\0", b"\x05\x03\x01\x01\x01\x02\0"]),
+        ("append", &[b"\x03\x03\x01\x01\x01\0\0\x09\0\0\0\x03\x03\x01\x01\0\0\0\0\0"]),
+        ("json", &[b"\x03\x03\x01\x01\x01\0\0\x09\0\0\0\x02\x03\x01\x01\x01\x03[1]"]),
+        ("parts", &[b"\x02\x07\0\0\x01abcdefgh", b"\x02\x07\x09\x01\x02\0", b"\x01\x07"]),
+        ("forward", &[b"\0", b"\x07\x01\x02", b"\x07", b"\x06"]),
+        (
+            "snapshot",
+            &[b"\x08\x07\x01\0\0\0\0\0", b"\x09\x07\0abc", b"\x0a\x07\x03\x03\x01\x01\x01"],
+        ),
+    ];
+    for (name, calls) in calls {
+        let request =
+            |call: &&[u8]| [&[10 + call.len() as u8], &b"\x01call-id-\x02"[..], call].concat();
+        seeds.add("answer", name, Vec::from_iter(calls.iter().flat_map(request)));
+    }
     seeds.add("raft_format", "parts", b"\xffnodeseal-with-keys\0\x01\x04\0\0\0\0\0\0\0keysrows");
     seeds.add("raft_format", "json", b"\x01\x05\0\x01\x11json1:{\"a\":[1.5]}");
 }

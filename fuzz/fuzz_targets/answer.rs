@@ -1,0 +1,88 @@
+//! Requests to `Manager::answer`, each after its length in one byte.
+//!
+//! openraft is shut down first, because it trusts its peers, and asserts that they keep to raft. All else runs: the parsers, the
+//! parts, the tickets, and a snapshot's way to the disk.
+#![no_main]
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+use libfuzzer_sys::fuzz_target;
+use nodeseal::fs::SimFs;
+use nodeseal::keyring::Location;
+use nodeseal::store::Options;
+use nodeseal::{Identity, Keyring, Protector, Store};
+use nodeseal_openraft10::{
+    ClusterCommand, ClusterOutcome, LogStore, Manager, Network, StateMachine, Transport, config,
+};
+use openraft::{BasicNode, Raft};
+
+openraft::declare_raft_types!(
+    Types: D = ClusterCommand, R = ClusterOutcome, AsyncRuntime = openraft_rt_tokio::TokioRuntime
+);
+
+const FAILED: u8 = 0;
+const TICKET: u8 = 3;
+const FORWARD: u8 = 7;
+
+struct Nowhere;
+
+impl Transport<Types> for Nowhere {
+    type Connection = ();
+
+    async fn connect(&self, _: &u64, _: &BasicNode) -> io::Result<()> {
+        Err(io::ErrorKind::NotConnected.into())
+    }
+
+    async fn call(&self, (): &mut (), _: &[u8]) -> io::Result<Vec<u8>> {
+        Err(io::ErrorKind::NotConnected.into())
+    }
+}
+
+async fn node() -> Result<Manager<Types, Network<Nowhere>>, Box<dyn std::error::Error>> {
+    let disk = Arc::new(SimFs::new());
+    let at = |path| Location::on(disk.clone(), path);
+    let keyring =
+        Keyring::create(at("/keys"), &Identity::new("prod", "m2")?, Protector::none(), &[])?;
+    let options = Options::new("raft").segment_size(4096).prepare_ahead(false);
+    let log = LogStore::new(Store::create(at("/raft"), &keyring, options)?)?;
+    let machine = StateMachine::start(&log, "/audit").await?;
+    let (replica, network) = (machine.replica().clone(), Network::new(Nowhere));
+    let raft = Raft::new(2, config().into(), network.clone(), log, machine).await?;
+    raft.shutdown().await?;
+    Ok(Manager::new(raft, replica, network))
+}
+
+async fn run(mut data: &[u8]) {
+    let manager = node().await.expect("nothing fails on this disk");
+    let (mut tickets, mut ticket) = (BTreeSet::new(), Vec::new());
+    while let Some((len, rest)) = data.split_first() {
+        let mut request;
+        (request, data) = {
+            let (request, rest) = rest.split_at(rest.len().min(usize::from(*len)));
+            (request.to_vec(), rest)
+        };
+        // No fuzzer can guess a ticket.
+        if request.get(9..11) == Some(&[2, FORWARD]) {
+            request.splice(11..11, ticket.iter().copied());
+        }
+        let reply = manager.answer(&request).await;
+        let id = request.get(1..9).unwrap_or(&[0; 8]);
+        assert!(reply[0] == 1 && reply[1..9] == *id && reply.len() < 2000);
+        // A number may be padded, so 0x82 can begin the id 2 too.
+        let is_ours = request.first() == Some(&1) && matches!(request.get(9), Some(2 | 0x82));
+        assert!(reply[9] == FAILED || is_ours && reply[9] <= TICKET, "{reply:?}");
+        if reply[9] == TICKET {
+            ticket = reply[10..].to_vec();
+            assert!(tickets.insert(ticket.clone()));
+        }
+    }
+}
+
+fuzz_target!(|data: &[u8]| {
+    nodeseal_fuzz::await_threads(|| {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+        runtime.expect("it needs no descriptor").block_on(run(data));
+    });
+});
