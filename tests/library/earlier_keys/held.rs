@@ -287,10 +287,11 @@ fn removing_or_replacing_a_provider_exposes_them_but_its_daily_renewal_does_not(
         let keyring = with(&key(1)).run(&dir, &me()).unwrap();
         let (provider, within): (Arc<dyn Provider>, _) = (Arc::new(Plain), Duration::from_secs(60));
         keyring.add_provider("tpm", &provider, within).unwrap();
-        let slots = keyring.status().slots;
+        let epoch = keyring.status().epoch;
         assert!(NodeDir::new(&dir, me(), drop).provider("tpm", provider.clone()).check(&keyring));
+        assert!(keyring.status().epoch > epoch);
         sweep(&keyring);
-        assert!(keyring.status().slots != slots && keyring.status().exposed().is_empty());
+        assert!(keyring.status().exposed().is_empty());
         if removes {
             keyring.remove_slots(|slot| slot.kind == SlotKind::Provider).unwrap();
         } else {
