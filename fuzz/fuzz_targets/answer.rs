@@ -4,7 +4,7 @@
 //! parts, the tickets, and a snapshot's way to the disk.
 #![no_main]
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
@@ -56,7 +56,7 @@ async fn node() -> Result<Manager<Types, Network<Nowhere>>, Box<dyn std::error::
 
 async fn run(mut data: &[u8]) {
     let manager = node().await.expect("nothing fails on this disk");
-    let (mut tickets, mut ticket) = (BTreeSet::new(), Vec::new());
+    let (mut ids, mut tickets, mut ticket) = (BTreeSet::new(), BTreeMap::new(), Vec::new());
     while let Some((len, rest)) = data.split_first() {
         let mut request;
         (request, data) = {
@@ -72,10 +72,12 @@ async fn run(mut data: &[u8]) {
         assert!(reply[0] == 1 && reply[1..9] == *id && reply.len() < 2000);
         // A number may be padded, so 0x82 can begin the id 2 too.
         let is_ours = request.first() == Some(&1) && matches!(request.get(9), Some(2 | 0x82));
-        assert!(reply[9] == FAILED || is_ours && reply[9] <= TICKET, "{reply:?}");
+        let is_repeat = !ids.insert(id.to_vec());
+        assert!(reply[9] == FAILED || (is_ours || is_repeat) && reply[9] <= TICKET, "{reply:?}");
         if reply[9] == TICKET {
             ticket = reply[10..].to_vec();
-            assert!(tickets.insert(ticket.clone()));
+            // Only a repeat gets a ticket again.
+            assert_eq!(tickets.entry(ticket.clone()).or_insert_with(|| id.to_vec()), id);
         }
     }
 }

@@ -38,7 +38,8 @@ where
     /// **A request controls the cluster, so pass only those of authenticated nodes.** It holds keys, so wipe it afterward.
     ///
     /// A request has up to [`MAX_REQUEST`](crate::MAX_REQUEST) bytes. Between requests, the node holds up to 1,024 unfinished
-    /// calls, of 128 MiB in all, for 30 seconds each. A key command that arrives a second time is refused.
+    /// calls, with 128 MiB of requests in all, for 30 seconds each. A key command that arrives a second time is not written again:
+    /// it gets its first reply, or else an error that leaves its outcome unknown.
     ///
     /// # Examples
     ///
@@ -51,17 +52,29 @@ where
     /// # }
     /// ```
     pub async fn answer(&self, request: &[u8]) -> Vec<u8> {
-        let (id, call) = decode(request);
+        let (id, call) = decode::<(C::NodeId, Call<C::NodeId>)>(request);
+        let inbox = self.raft().extension::<Inbox<C>>();
+        let is_final = call.as_ref().is_ok_and(|((_, call), _)| call.is_final());
+        if let Some(again) = is_final.then(|| inbox.replied(id)).flatten() {
+            return again;
+        }
         let reply = async {
             if request.len() > MAX_REQUEST {
                 return Err(invalid("the request is too long"));
             }
             let (raft, snapshots) = (self.raft().clone(), self.snapshots());
-            let node = Receiver { inbox: raft.extension(), wire: self.wire()?, raft, snapshots };
-            node.reply(call?).await
+            let node = Receiver { inbox: inbox.clone(), wire: self.wire()?, raft, snapshots };
+            head(id, &node.reply(call?).await?)
         };
-        let reply = reply.await.unwrap_or_else(|error| Reply::Failed(error.to_string()));
-        head(id, &reply).unwrap_or_default()
+        match reply.await {
+            Ok(reply) => {
+                if is_final {
+                    inbox.note_reply(id, &reply);
+                }
+                reply
+            }
+            Err(error) => head(id, &Reply::<()>::Failed(error.to_string())).unwrap_or_default(),
+        }
     }
 }
 
@@ -201,10 +214,13 @@ impl<C: ClusterTypes, S: RaftStateMachine<C, SnapshotData = Transfer>> Receiver<
                 let ((meta, mut snapshot), leader) = (*held, to_vote::<C>(leader)?);
                 Box::pin(async move {
                     snapshot.finish(len).await?;
-                    let installed =
-                        self.raft.install_full_snapshot(leader, Snapshot { meta, snapshot });
+                    let installed = self
+                        .raft
+                        .install_full_snapshot(leader.clone(), Snapshot { meta, snapshot });
                     let theirs = installed.await.map_err(io::Error::other)?.vote;
-                    self.wire.note_accepted();
+                    if theirs == leader {
+                        self.wire.note_accepted();
+                    }
                     Ok(Reply::Installed(vote::<C>(&theirs)?))
                 })
             }

@@ -19,6 +19,9 @@ use crate::Types;
 /// The most calls that are held, and their bytes. Beyond either, the oldest is dropped.
 const CALLS: usize = 1024;
 const BYTES: usize = MAX_CALL + 3 * MAX_SNAPSHOT_META;
+/// The number of replies that are kept for a repeat of their request, and the greatest length of one.
+const REPLIES: usize = 64;
+const REPLY: usize = 64 << 10;
 /// The time for which a caller may stay away. A piece takes less. An unfinished snapshot keeps its DEK.
 const AWAY: Duration = Duration::from_secs(30);
 /// The time between two looks, at the callers that are away and at whether the node has stopped.
@@ -38,6 +41,8 @@ struct Calls<C: Types> {
     /// Each with its id and its time, the oldest first.
     all: VecDeque<(u64, InstantOf<C>, Held<C>)>,
     is_swept: bool,
+    /// The latest replies to requests that have used up what was held, by their ids.
+    replies: VecDeque<(u64, Vec<u8>)>,
 }
 
 /// Clones share the calls.
@@ -64,6 +69,18 @@ impl<C: Types> Inbox<C> {
         self.calls().all.len() >= CALLS / 2
     }
 
+    pub(super) fn replied(&self, id: u64) -> Option<Vec<u8>> {
+        self.calls().replies.iter().find(|it| it.0 == id).map(|it| it.1.clone())
+    }
+
+    pub(super) fn note_reply(&self, id: u64, reply: &[u8]) {
+        let replies = &mut self.calls().replies;
+        if reply.len() <= REPLY {
+            replies.truncate(REPLIES - 1);
+            replies.push_front((id, reply.to_vec()));
+        }
+    }
+
     pub(super) fn take(&self, id: u64) -> Option<Held<C>> {
         let all = &mut self.calls().all;
         all.remove(all.iter().position(|it| it.0 == id)?).map(|it| it.2)
@@ -78,7 +95,7 @@ impl<C: Types> Inbox<C> {
         has_ended: impl Fn() -> bool + Send + 'static,
     ) {
         let is_snapshot = |held: &Held<C>| matches!(held, Held::Snapshot(_));
-        let Calls { all, is_swept } = &mut *self.calls();
+        let Calls { all, is_swept, .. } = &mut *self.calls();
         all.retain(|it| it.0 != id && !(is_snapshot(&held) && is_snapshot(&it.2)));
         all.push_back((id, C::now(), held));
         let mut bytes = all.iter().map(|it| it.2.len()).sum::<usize>();
@@ -98,7 +115,7 @@ impl<C: Types> Inbox<C> {
 
     /// Returns `true` if any call is left.
     fn sweep(&self, has_ended: bool) -> bool {
-        let Calls { all, is_swept } = &mut *self.calls();
+        let Calls { all, is_swept, .. } = &mut *self.calls();
         all.retain(|it| !has_ended && it.1.elapsed() < AWAY);
         *is_swept = !all.is_empty();
         *is_swept
@@ -113,6 +130,10 @@ impl<C: Types> Clone for Inbox<C> {
 
 impl<C: Types> Default for Inbox<C> {
     fn default() -> Self {
-        Self(Arc::new(Mutex::new(Calls { all: VecDeque::new(), is_swept: false })))
+        Self(Arc::new(Mutex::new(Calls {
+            all: VecDeque::new(),
+            is_swept: false,
+            replies: VecDeque::new(),
+        })))
     }
 }

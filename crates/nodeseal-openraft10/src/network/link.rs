@@ -22,8 +22,8 @@ const SHORT: Duration = Duration::from_secs(1);
 /// The further limit for a call of [`PIECE`] or more.
 const LONG: Duration = Duration::from_secs(4);
 /// The first and least length of a call's parts and a snapshot's pieces. It grows while one adds less than [`QUICK`] to a
-/// round trip, so that a heartbeat which queues behind it is not late.
-const PIECE: usize = 32_000;
+/// round trip, so that a heartbeat is not late, even behind the pieces for four followers on one slow link.
+const PIECE: usize = 16_000;
 const QUICK: Duration = Duration::from_millis(200);
 /// The pause after which pieces start small again, because the link may have become slower.
 const IDLE: Duration = Duration::from_secs(1);
@@ -65,7 +65,7 @@ impl<C: Types, T: Transport<C>> Link<C, T> {
         let may_last = matches!(call, Call::Sync | Call::Forward { .. } | Call::Install { .. });
         let (of, request) = self.request(call, tail)?;
         let mut reply = Reply::Done;
-        if request.len() <= self.piece() + AROUND {
+        if request.len() <= MAX_REQUEST.min(self.piece() + PIECE / 8) {
             reply = self.exchange((of, request)).await?;
         } else {
             let mut at = 0;

@@ -73,6 +73,19 @@ pub(super) enum Call<N> {
     },
 }
 
+impl<N> Call<N> {
+    /// Returns `true` if the call uses up what the receiver has held for it, so that a repeat would fail.
+    pub(super) const fn is_final(&self) -> bool {
+        matches!(
+            self,
+            Self::Wait(_)
+                | Self::Part { is_last: true, .. }
+                | Self::Forward { .. }
+                | Self::Install { .. }
+        )
+    }
+}
+
 /// A reply's value. It holds no secret.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Reply<N> {

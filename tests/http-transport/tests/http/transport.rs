@@ -24,9 +24,12 @@ impl Transport<Types> for Http {
 
     async fn call(&self, url: &mut String, request: &[u8]) -> io::Result<Vec<u8>> {
         let request = Request::post(&*url).body(Body::from(request.to_vec()));
-        let reply = self.0.request(request.map_err(io::Error::other)?).await;
-        let body = Body::new(reply.map_err(io::Error::other)?.into_body());
-        Ok(to_bytes(body, 16 << 20).await.map_err(io::Error::other)?.into())
+        let sent = self.0.request(request.map_err(io::Error::other)?);
+        let (head, body) = sent.await.map_err(io::Error::other)?.into_parts();
+        if !head.status.is_success() {
+            return Err(io::Error::other(head.status.to_string()));
+        }
+        Ok(to_bytes(Body::new(body), 16 << 20).await.map_err(io::Error::other)?.into())
     }
 }
 

@@ -26,9 +26,12 @@ type Manager = nodeseal_openraft10::Manager<Types, Network<Plug>, WithKeys<Types
 /// The link that leads to a node.
 #[derive(Default)]
 struct Line {
-    /// Its bits per second, which all connections share. 0 is no limit.
+    /// Its bits per second. 0 is no limit.
     rate: AtomicU64,
+    /// All lines with a limit share the queue of the first, as behind one uplink.
     free_at: Mutex<Option<Instant>>,
+    /// Each request arrives twice, and the caller gets the second reply.
+    repeats: AtomicBool,
     /// Nothing reaches the node, although it reaches the others.
     is_cut: AtomicBool,
     /// The last byte of each long request changes. In an append, that is the hash of the entry's types.
@@ -53,7 +56,7 @@ impl Transport<Types> for Plug {
         if let Some(micros) = (request.len() as u64 * 8_000_000).checked_div(line.rate.load(SeqCst))
         {
             let arrival = {
-                let mut free_at = line.free_at.lock().unwrap();
+                let mut free_at = self.0[&1].free_at.lock().unwrap();
                 let begin = free_at.unwrap_or_else(Instant::now).max(Instant::now());
                 *free_at.insert(begin + Duration::from_micros(micros))
             };
@@ -67,7 +70,11 @@ impl Transport<Types> for Plug {
         }
         line.seen.lock().unwrap().iter_mut().for_each(|seen| seen.push(request.clone()));
         let manager = line.manager.lock().unwrap().clone();
-        Ok(manager.ok_or(io::ErrorKind::ConnectionRefused)?.answer(&request).await)
+        let manager = manager.ok_or(io::ErrorKind::ConnectionRefused)?;
+        if line.repeats.load(SeqCst) {
+            manager.answer(&request).await;
+        }
+        Ok(manager.answer(&request).await)
     }
 }
 

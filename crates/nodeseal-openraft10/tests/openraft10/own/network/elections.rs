@@ -11,8 +11,8 @@ impl Cluster {
     }
 }
 
-async fn cross_at_1_mbit(len: usize) {
-    let (cluster, row) = (Cluster::of(3).await, "x".repeat(len));
+async fn cross_at_1_mbit(nodes: u64, len: usize) {
+    let (cluster, row) = (Cluster::of(nodes).await, "x".repeat(len));
     // While the links are fast, the pieces grow.
     cluster.write(&[1], &row).await;
     until(async || cluster.nodes.values().all(|node| node.rows.all().len() == 1)).await;
@@ -21,18 +21,18 @@ async fn cross_at_1_mbit(len: usize) {
     cluster.lines.values().for_each(|line| line.rate.store(1_000_000, SeqCst));
     cluster.manager(1).write(add(&row)).await.unwrap().unwrap();
     until(async || cluster.nodes.values().all(|node| node.rows.all() == [&*row; 2])).await;
-    assert_eq!([1, 2, 3].map(|id| cluster.term(id)), [term; 3]);
+    assert!((1..=nodes).all(|id| cluster.term(id) == term));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_that_takes_longer_than_an_election_timeout_arrives() {
-    cross_at_1_mbit(400_000).await;
+    cross_at_1_mbit(3, 250_000).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: the command takes nine seconds"]
-async fn the_largest_command_arrives_at_1_mbit() {
-    cross_at_1_mbit((1 << 20) - 64).await;
+#[ignore = "slow: the command takes half a minute"]
+async fn the_largest_command_reaches_four_followers_through_one_link_of_1_mbit() {
+    cross_at_1_mbit(5, (1 << 20) - 64).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -14,10 +14,11 @@ const FORWARD: u8 = 7;
 
 /// Sends a call to the node `to`, and returns the reply's value.
 async fn ask(cluster: &Cluster, to: u8, call: &[&[u8]]) -> Vec<u8> {
-    let head = [1, 1, 2, 3, 4, 5, 6, 7, 8];
+    static IDS: AtomicU64 = AtomicU64::new(0);
+    let head = [&[1], &IDS.fetch_add(1, SeqCst).to_le_bytes()[..]].concat();
     let request = [&head[..], &[to], &call.concat()].concat();
     let reply = cluster.manager(to.into()).answer(&request).await;
-    reply.strip_prefix(&head).unwrap().to_vec()
+    reply.strip_prefix(&head[..]).unwrap().to_vec()
 }
 
 fn number(value: u64) -> Vec<u8> {
@@ -132,12 +133,35 @@ async fn a_repeated_key_command_has_no_effect_also_after_an_election_and_a_resta
         }
         lead(&cluster, 1).await;
         for request in &seen {
+            cluster.manager(1).answer(request).await;
+            // As if the node had forgotten its reply.
+            let other_id = [&request[..1], &[round; 8], &request[HEAD..]].concat();
             let expected = if request[HEAD + 1] == FORWARD { FAILED } else { TICKET };
-            assert_eq!(cluster.manager(1).answer(request).await[HEAD], expected);
+            assert_eq!(cluster.manager(1).answer(&other_id).await[HEAD], expected);
         }
         cluster.manager(1).sync().await.unwrap();
         assert!(cluster.manager(1).view().node(&worker).is_none());
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_works_behind_a_proxy_that_repeats_every_request() {
+    let (cluster, row) = (Cluster::started(2).await, "x".repeat(300_000));
+    cluster.lines.values().for_each(|line| line.repeats.store(true, SeqCst));
+    let first = cluster.manager(1);
+    first.raft().initialize(BTreeMap::from([(1, BasicNode::default())])).await.unwrap();
+    cluster.write(&[1], &row).await;
+    until(async || {
+        first.raft().trigger().snapshot().await.unwrap();
+        first.raft().trigger().purge_log(u64::MAX).await.unwrap();
+        first.raft().metrics().borrow_watched().purged.is_some()
+    })
+    .await;
+    first.raft().add_learner(2, BasicNode::default(), false).await.unwrap();
+    let create = Request::create_node("w1".parse().unwrap(), Labels::new(), None);
+    cluster.manager(2).propose("alice", create).await.unwrap();
+    cluster.write(&[1], &row).await;
+    until(async || cluster.nodes[&2].rows.all() == [&*row; 2]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
