@@ -19,6 +19,9 @@ const OWN: u64 = 80;
 /// More descriptors than these are not used.
 const MOST: u64 = 4096;
 
+/// A peer opens this many connections at once, so they count no more than one does.
+const FEW: usize = 4;
+
 /// Returns this many sixteenths of the descriptors for callers.
 pub(crate) fn share(sixteenths: u64) -> usize {
     let all = getrlimit(Resource::Nofile).current.unwrap_or(MOST).min(MOST).saturating_sub(OWN);
@@ -70,7 +73,8 @@ pub(crate) async fn accept<F>(
         if strangers.len() >= most {
             let mut counts = HashMap::<_, usize>::new();
             strangers.iter().for_each(|(it, _)| *counts.entry(it.ip()).or_default() += 1);
-            let oldest = (0..strangers.len()).rev().max_by_key(|at| counts[&strangers[*at].0.ip()]);
+            let oldest =
+                (0..strangers.len()).rev().max_by_key(|at| counts[&strangers[*at].0.ip()].max(FEW));
             if let Some((_, task)) = oldest.and_then(|at| strangers.remove(at)) {
                 task.abort();
                 // Its descriptor is free only then.

@@ -74,7 +74,9 @@ impl Remote {
                     Err(error) => error,
                     Ok(mut to) => match to.call(call).await.map_err(|it| failed(node, &it))? {
                         Some(answer) => return Ok(answer),
-                        None => "it is not ready, or not the leader".into(),
+                        None => {
+                            "it is not ready, is not the leader, or has too many callers".into()
+                        }
                     },
                 };
                 reasons += &format!("\n{}", failed(node, &why));

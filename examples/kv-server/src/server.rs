@@ -43,8 +43,16 @@ pub(crate) async fn run(path: &Path, id: u64, listen: SocketAddr, http: SocketAd
 
 /// A caller with a certificate is no stranger, so it gets a task that no stranger can end.
 async fn greet(node: Node, seats: Seats, tcp: TcpStream, from: SocketAddr) -> Result {
-    let connection = node.tls.accept(tcp).await?;
-    let seat = seats.take(connection.holders[0].role)?;
+    let mut connection = node.tls.accept(tcp).await?;
+    let role = connection.holders[0].role;
+    let seat = match seats.take(role) {
+        // The caller then knows that nothing has happened, and asks another node.
+        Err(error) if role != Role::Node => {
+            connection.read().await?;
+            return connection.answer(async { Ok(None::<()>) }).await.and(Err(error));
+        }
+        seat => seat?,
+    };
     ports::spawn(from, async move {
         let _seat = seat;
         serve(node, connection).await

@@ -40,9 +40,10 @@ async fn start(root: &Path, id: u64, typed: &UnlockKey, peers: &Peers) -> Result
 
 /// Stops the nodes that are running.
 async fn stop_all(peers: &Peers) -> Result {
-    let nodes = std::mem::take(&mut *peers.up());
-    for node in nodes.into_values() {
-        node.manager.stop().await?;
+    let running: Vec<u64> = peers.up().keys().copied().collect();
+    for id in running {
+        peers.node(id)?.manager.stop().await?; // a leader first hands over
+        peers.up().remove(&id);
     }
     Ok(())
 }

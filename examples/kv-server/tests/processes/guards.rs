@@ -195,6 +195,7 @@ fn strangers_and_idle_clients_starve_neither_the_log_nor_a_peer() {
     assert!(memory(&cluster) < before + (100 << 20));
     // The clients have no seat left, but the others do.
     cluster.run("status").unwrap();
+    assert_eq!(cluster.client.connect(leader).unwrap().ask(&Request::Peek("")).unwrap(), None);
     drop(idle);
 
     let ports = [cluster.address(leader), cluster.probes(leader)];
