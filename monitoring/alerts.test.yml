@@ -273,6 +273,8 @@ tests:
       - { series: 'nodeseal_raft_members{job="prod", instance="m1"}', values: 2x30 }
       - { series: 'up{job="prod", instance="m2"}', values: 1x5 stale }
       - { series: 'nodeseal_raft_members{job="prod", instance="m2"}', values: 2x5 stale }
+      - { series: 'up{job="prod", instance="new"}', values: 1x30 }
+      - { series: 'nodeseal_raft_members{job="prod", instance="new"}', values: 0x30 }
       - { series: 'up{job="shrunk", instance="m1"}', values: 1x30 }
       - { series: 'nodeseal_raft_members{job="shrunk", instance="m1"}', values: 2x5 1x25 }
       - { series: 'up{job="shrunk", instance="m2"}', values: 1x5 stale }
@@ -334,6 +336,8 @@ tests:
   - name: lasting problems although one scrape in twelve fails, also at that scrape
     interval: 1m
     input_series:
+      - { series: 'up{job="prod", instance="m1"}', values: 1x10 0 1x10 0 1x10 0 1x10 }
+      - { series: 'nodeseal_leak_unfinished{job="prod", instance="removed"}', values: 1x30 stale }
       - { series: 'nodeseal_leak_unfinished{job="prod", instance="m1"}', values: 1x10 stale 1x10 stale 1x10 stale 1x10 stale }
       - { series: 'nodeseal_pending_actions{job="prod", instance="m1"}', values: 2x10 stale 2x10 stale 2x10 stale 2x10 stale }
       - { series: 'nodeseal_provider_can_unlock{job="prod", instance="m1", provider="kms"}', values: 0x10 stale 0x10 stale 0x10 stale 0x10 stale }

@@ -20,7 +20,9 @@ groups:
 
       - alert: NodesealMemberMissing
         # The smallest count is that of a node which has seen the latest removal. A new node has none yet.
-        expr: min by (job) (last_over_time(nodeseal_raft_members[10m]) > 0) > count by (job) (up)
+        expr: |
+          min by (job) (last_over_time(nodeseal_raft_members[10m]) > 0)
+          > count by (job) (up unless on (job, instance) last_over_time(nodeseal_raft_members[10m]) == 0)
         for: 5m
         labels: { severity: critical }
         annotations:
@@ -73,7 +75,7 @@ groups:
           summary: "The next start of {{ $labels.instance }} will refuse its key file."
 
       - alert: NodesealLeakUnfinished
-        expr: last_over_time(nodeseal_leak_unfinished[10m]) == 1
+        expr: last_over_time(nodeseal_leak_unfinished[10m]) == 1 and on (job, instance) up
         for: 15m
         labels: { severity: critical }
         annotations:
