@@ -12,7 +12,7 @@ use crate::fs::{is_full, lacks_descriptor};
 #[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct DiskUsage {
-    /// The last index and the size of the entries in each segment that is no longer written, the oldest first. Only a purge of
+    /// The last index and the size of each segment that is no longer written, the oldest first. Only a purge of
     /// all its entries frees a segment.
     pub closed: Vec<(u64, u64)>,
     /// The size of the entries in the last segment.
@@ -44,7 +44,8 @@ impl Store {
         let open = segments.next_back().map_or(0, |last| last.live_bytes);
         for segment in segments.filter(|segment| segment.live > 0) {
             end += segment.live;
-            closed.push((end - 1, segment.live_bytes));
+            // The states between small entries take more than those do. A rotation closes a segment early, but rarely.
+            closed.push((end - 1, segment.live_bytes.max(inner.segment_size)));
         }
         Ok(DiskUsage { closed, open, segment: inner.segment_size, snapshot, free })
     }

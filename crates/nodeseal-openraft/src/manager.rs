@@ -84,7 +84,7 @@ where
     /// - Watch openraft and [`Manager::duties`]. This manager raises no alert, and [`NodeDir::health`](nodeseal::NodeDir::health)
     ///   does not see it.
     /// - Give the disk room for `max_in_snapshot_log_to_keep` entries and those between two snapshots, because only their number
-    ///   bounds the log. On a full disk, the node waits until you free some space.
+    ///   bounds the log. A full disk stops the node.
     /// - Rotate the DEK by age, test the providers and raise the anchor, unless the store came from
     ///   [`NodeDir::open`](nodeseal::NodeDir::open).
     ///

@@ -23,6 +23,9 @@ use crate::{Data, NodeId, io_error, state, stream};
 use incoming::Incoming;
 use reader::Found;
 
+/// The most that ending a snapshot writes, besides its metadata.
+const LAST_CHUNK: u64 = 128 << 10;
+
 /// Fails if the state machine cannot load a snapshot.
 pub(crate) type Check = fn(&mut SnapshotReader) -> Result<(), Error>;
 
@@ -98,7 +101,11 @@ impl Snapshots {
     /// Returns an error if the store fails.
     pub async fn begin(&self) -> io::Result<Transfer> {
         let coming = self.threads.coming();
-        let incoming = self.threads.run(Incoming::new).await?.map_err(io_error)?;
+        let incoming = match self.threads.run(Incoming::new).await?.map_err(io_error) {
+            // This error would stop openraft 0.9. The first piece creates the file instead, or is refused.
+            Err(error) if self.threads.store().is_shortage(&error) => Incoming::default(),
+            created => created?,
+        };
         Ok(Transfer::receiving(incoming, coming, self.threads.clone()))
     }
 
@@ -158,6 +165,10 @@ impl Snapshots {
         let (at, meta) = place(meta, Encoding::of(self.threads.store())?)?;
         let source = data.into_source().await?;
         let installed = self.threads.run(move |store| {
+            // A failure would use the snapshot up, and stop the engine. Without a manager, nothing waits.
+            let _ = space
+                .patience(store)
+                .blocking(|| check_room(store, LAST_CHUNK + meta.len() as u64));
             let written = source.into_writer(store);
             let installed =
                 written.and_then(|written| install((store, &space), at, &meta, written, check));
@@ -227,6 +238,13 @@ pub(crate) fn finish(
 ) -> Result<nodeseal::store::Snapshot, Error> {
     writer.write_all(meta).map_err(Error::Stream)?;
     writer.finish(at, &header(len))
+}
+
+fn check_room(store: &Store, bytes: u64) -> Result<(), Error> {
+    match store.disk_usage()?.free {
+        Some(free) if free < bytes => Err(Error::Stream(io::ErrorKind::StorageFull.into())),
+        _ => Ok(()),
+    }
 }
 
 /// Ends a snapshot and installs it, unless the store has one that covers more.

@@ -250,6 +250,7 @@ impl Cluster {
         leaked > 0
             && (self.keys.lock_exposed
                 || self.keys.recovery_exposed
+                || self.payload_keys().iter().any(|key| key.exposed)
                 || !self.leaked_cards().is_empty()
                 || reports.any(|keys| keys.exposed || keys.kek_version < leaked))
     }

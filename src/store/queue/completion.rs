@@ -124,7 +124,7 @@ impl Future for Written {
             return Poll::Ready(Ok(()));
         }
         if let Some(error) = &told.failed {
-            return Poll::Ready(Err(copy(error)));
+            return Poll::Ready(Err(Error::Stream(copy(error).into())));
         }
         told.wake_later(context);
         Poll::Pending

@@ -51,8 +51,7 @@ fn plan(disk: &DiskUsage, marks: Marks, covered: u64, can_snapshot: bool) -> Pla
             first_applied |= last < marks.applied;
         }
     }
-    // A segment is closed before its entries alone fill it.
-    let wants_snapshot = first_applied && (size > room || uncovered + unit / 2 > bound);
+    let wants_snapshot = first_applied && (size > room || uncovered >= bound);
     let can_free = keep_from > 0 || uncovered > 0 && can_snapshot;
     let grant = match free.checked_sub(margin) {
         None if can_free => 0,
@@ -72,9 +71,9 @@ impl<E: Consensus> Manager<E> {
         }
     }
 
-    /// Begins the snapshot or the purge that is due, and returns `true` if writes wait for it. `tried_with` is the free space
-    /// at the last attempt at a snapshot that is still wanted.
-    pub(super) async fn bound_log(&self, tried_with: &mut Option<u64>) -> bool {
+    /// Begins the snapshot or the purge that is due, and returns `true` if writes wait for it. `least_free` is the least
+    /// free space since a snapshot did not fit.
+    pub(super) async fn bound_log(&self, least_free: &mut Option<u64>) -> bool {
         let (Some(marks), space) = (self.engine.marks(), self.replica.space()) else {
             return false;
         };
@@ -86,31 +85,35 @@ impl<E: Consensus> Manager<E> {
             return false;
         };
         // A quota does not show in the free space.
-        if space.shortage().is_some_and(|cause| is_full(&cause)) {
+        let shortage = space.shortage();
+        if shortage.as_ref().is_some_and(is_full) {
             disk.free = Some(0);
         }
         let free = disk.free.unwrap_or(0);
-        if tried_with.take_if(|before| before.abs_diff(free) > disk.segment.max(UNIT) / 2).is_some()
-        {
+        let least = least_free.map_or(free, |least| least.min(free));
+        let puts_off = self.replica.puts_off_snapshots();
+        // Once somebody has made room, the log must not take it during the pause.
+        let can_snapshot = !puts_off || free - least > disk.segment.max(UNIT) / 2;
+        if puts_off && can_snapshot {
             self.replica.put_off_snapshots(false);
         }
-        let can_snapshot = !self.replica.puts_off_snapshots();
+        *least_free = (!can_snapshot).then_some(least);
         let plan = plan(&disk, marks, snapshot.map_or(0, |at| at.index + 1), can_snapshot);
-        *tried_with = plan.wants_snapshot.then(|| tried_with.unwrap_or(free));
         space.grant(plan.grant);
 
-        let keep_from = plan.keep_from.max(space.given_up());
+        // An engine that waits for its log would only queue the same requests.
+        let is_heard = shortage.is_none() || plan.keep_from > space.given_up();
+        space.give_up(plan.keep_from);
         let begin = async {
-            if keep_from > marks.purged {
-                self.engine.purge(keep_from - 1).await;
-                space.give_up(keep_from);
+            if is_heard && space.given_up() > marks.purged {
+                self.engine.purge(space.given_up() - 1).await;
             }
-            if plan.wants_snapshot && can_snapshot {
+            if is_heard && plan.wants_snapshot && can_snapshot {
                 // The engine's end is reported elsewhere.
                 let _ = self.engine.compact(u64::MAX).await;
             }
         };
-        // An engine that waits for its log takes only so many requests.
+        // The engine's queue may be full.
         select(pin!(begin), pin!(self.engine.sleep(PAUSE))).await;
         plan.grant == 0
     }

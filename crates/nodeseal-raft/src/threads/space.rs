@@ -34,6 +34,8 @@ pub(crate) struct Space {
     waiting: Mutex<(usize, io::ErrorKind, String)>,
     /// A manager can end a wait.
     has_manager: AtomicBool,
+    /// A manager bounds the log. Otherwise a wait for space could be one for a purge that it blocks.
+    is_watched: AtomicBool,
     has_ended: AtomicBool,
     is_poked: AtomicBool,
     watcher: AtomicWaker,
@@ -58,15 +60,21 @@ impl Space {
             work: Arc::default(),
             waiting: Mutex::new((0, io::ErrorKind::Other, String::new())),
             has_manager: false.into(),
+            is_watched: false.into(),
             has_ended: false.into(),
             is_poked: false.into(),
             watcher: AtomicWaker::new(),
         }
     }
 
-    /// Lets calls wait out a shortage, until [`Space::end`].
+    /// Lets calls wait for descriptors, until [`Space::end`].
     pub(crate) fn begin(&self) {
         self.has_manager.store(true, SeqCst);
+    }
+
+    /// Lets calls wait for space too.
+    pub(crate) fn watch(&self) {
+        self.is_watched.store(true, SeqCst);
     }
 
     /// Ends every wait, because the engine is about to stop.
@@ -149,7 +157,8 @@ impl Space {
 
     /// Returns `true` if the call that has failed with `error` is made again.
     pub(crate) fn repeats(&self, store: &Store, error: &io::Error) -> bool {
-        self.has_manager.load(SeqCst) && !self.has_ended() && store.is_shortage(error)
+        let may_wait = if is_full(error) { &self.is_watched } else { &self.has_manager };
+        may_wait.load(SeqCst) && !self.has_ended() && store.is_shortage(error)
     }
 
     fn waiting(&self) -> MutexGuard<'_, (usize, io::ErrorKind, String)> {

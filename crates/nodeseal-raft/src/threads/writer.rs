@@ -89,7 +89,7 @@ impl Writer {
                 done(Ok(()));
                 return Ok(());
             }
-            hold.purge = None;
+            hold.purge.take_if(|(deferred, _)| deferred.index <= to.index);
             let job = Job { made: Made::Then(make), extends: false, done: Some(done) };
             queue(&self.store, job, queued);
         }

@@ -77,9 +77,46 @@ macro_rules! shortages {
             })
             .await;
             // Another program takes all the rest, for good.
-            disk.0.size.store(disk.used() - 3 * MIB, SeqCst);
+            disk.0.size.store(disk.used(), SeqCst);
+            let written = manager.raft().client_write(scratch(3 << 20));
+            tokio::time::timeout(Duration::from_secs(60), written).await.unwrap().unwrap();
             churn(&manager, 8).await;
             assert!(disk.0.refused.load(SeqCst) > 0);
+        }
+
+        #[tokio::test(flavor = "multi_thread")]
+        async fn a_snapshot_that_does_not_fit_waits_for_room_while_the_writes_continue() {
+            let mut group = Group::made(1);
+            let (manager, _, disk) = on_disk(&mut group, u64::MAX / 4).await;
+            write_kib(std::slice::from_ref(&manager), 3 << 10, 512).await;
+            let has_snapshot = async || manager.raft().get_snapshot().await.unwrap().is_some();
+            disk.0.size.store(disk.used() + 5 * MIB / 2, SeqCst);
+            until(async || disk.0.refused.load(SeqCst) > 0).await;
+            write(std::slice::from_ref(&manager), "meanwhile").await;
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            assert!(disk.0.refused.load(SeqCst) < 8 && !has_snapshot().await);
+            disk.0.size.fetch_add(4 * MIB, SeqCst);
+            // Well before the minute for which it was put off.
+            tokio::time::timeout(Duration::from_secs(40), until(has_snapshot)).await.unwrap();
+        }
+
+        #[tokio::test(flavor = "multi_thread")]
+        async fn a_joiner_outlasts_a_shortage_that_meets_its_snapshot() {
+            for of_space in [true, false] {
+                let mut group = Group::made(2);
+                let disk = Disk::of(&group.disks[1], u64::MAX / 4);
+                group.dirs[1] = disk.dir(2, drop);
+                let ((leader, _), (_joiner, rows)) = (group.found().await, group.connect(2).await);
+                write(std::slice::from_ref(&leader), "row").await;
+                change_unlock_key(&leader, &UnlockKey::generate().unwrap()).await;
+                until(async || leader.duties().await.unwrap().is_empty()).await;
+                run_short(&disk, of_space, true);
+                leader.raft().add_learner(2, raft::BasicNode::default(), false).await.unwrap();
+                tokio::time::sleep(Duration::from_millis(1500)).await;
+                assert!(!group.dirs[1].health().needs_restart(), "{}", group.dirs[1].health());
+                run_short(&disk, of_space, false);
+                until(async || rows.all() == ["row"]).await;
+            }
         }
 
         fn run_short(disk: &Disk, of_space: bool, is_short: bool) {
