@@ -2,6 +2,7 @@
 
 use core::fmt;
 use std::io;
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,9 +14,9 @@ use nodeseal::cluster::{
 use nodeseal::grant::{Assignment, NodeProgress};
 use nodeseal::id::NodeId;
 use nodeseal::{Keyring, Store};
-use nodeseal_raft::Transfer;
 use nodeseal_raft::machine::{Application, AsyncReplica, Reply};
 use nodeseal_raft::manager::{Consensus, Manager as Shared, ManagerError};
+use nodeseal_raft::{Settings, Transfer};
 use openraft::network::{NetSnapshot, RaftNetworkFactory};
 use openraft::storage::RaftStateMachine;
 use openraft::{Config, Raft, RaftTypeConfig};
@@ -28,6 +29,9 @@ mod node;
 use engine::Openraft;
 pub use engine::{ClusterTypes, Forward, write_as_leader};
 pub use node::config;
+
+/// A full batch of entries then fits into one request of the adapter's network.
+const SETTINGS: Settings = Settings::new().read_limit(NonZeroUsize::new(960 << 10).unwrap());
 
 /// A manager of a cluster: openraft on a node's store, with the cluster's secrets as its state
 /// machine. Clones are handles to the same instance.
@@ -99,7 +103,7 @@ where
         audit: impl Into<PathBuf>,
         application: A,
     ) -> io::Result<Self> {
-        let log = LogStore::new(store)?;
+        let log = LogStore::with(store, SETTINGS)?;
         let mut machine = WithKeys::start(&log, audit, application).await?;
         machine.machine.replay(log.shared()).await?;
         let replica = machine.replica().clone();

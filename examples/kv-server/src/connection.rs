@@ -60,7 +60,7 @@ impl Connection {
             }
             while bytes.len() < len {
                 let at = bytes.len();
-                bytes.resize(len.min(FIRST.max(4 * at)));
+                bytes.resize(len.min(FIRST.max(8 * at)));
                 stream.read_exact(&mut bytes.expose_mut()[at..]).await?;
             }
             Ok(bytes)

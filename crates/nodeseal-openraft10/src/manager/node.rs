@@ -12,7 +12,7 @@ use openraft::network::{NetSnapshot, RaftNetworkFactory};
 use openraft::storage::RaftStateMachine;
 use openraft::type_config::TypeConfigExt;
 
-use super::{ClusterTypes, Forward, Manager};
+use super::{ClusterTypes, Forward, Manager, SETTINGS};
 use crate::{LogStore, StateMachine, Types, WithKeys};
 
 /// Returns openraft's defaults with longer timeouts. Its own are too short for entries and snapshots that wait for an
@@ -93,7 +93,7 @@ where
         dir: &NodeDir,
         keyring: Keyring,
     ) -> io::Result<Self> {
-        let log = LogStore::new(open_log(dir, keyring).await?)?;
+        let log = LogStore::with(open_log(dir, keyring).await?, SETTINGS)?;
         let mut machine = StateMachine::start(&log, dir.audit_path()).await?;
         machine.machine.expect_blank_first_entries();
         machine.machine.replay(log.shared()).await?;

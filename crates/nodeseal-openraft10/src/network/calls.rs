@@ -21,7 +21,7 @@ use openraft::type_config::TypeConfigExt;
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 
 use super::link::Link;
-use super::message::{Call, Reply, invalid, new_id, push_entry};
+use super::message::{Call, Reply, invalid, length_of, new_id};
 use super::transport::Transport;
 use crate::Types;
 use crate::convert::{self, log_id, stored, to_log_id, to_vote, vote};
@@ -50,7 +50,7 @@ impl<C: Types, T: Transport<C>> Client<C, T> {
         let Ok(Reply::Ticket(ticket)) = self.link.ask(Call::Hello, &[]).await else {
             return Ok(None);
         };
-        let reply = self.link.ask(Call::Forward { ticket }, command.encoded()).await;
+        let reply = self.link.ask(Call::Forward { ticket }, &[command.encoded()]).await;
         reply.and_then(written).map_err(|error| {
             let why =
                 format!("the outcome is unknown, so read the state before you retry: {error}");
@@ -59,17 +59,19 @@ impl<C: Types, T: Transport<C>> Client<C, T> {
     }
 
     async fn append(&mut self, request: AppendEntriesRequest<C>) -> io::Result<AppendResult<C>> {
-        let (mut tail, mut bytes) = (SecretBytes::new(), SecretBytes::new());
+        let mut entries = Vec::new();
         for entry in request.entries {
+            let mut bytes = SecretBytes::new();
             self.wire.encode_entry(&stored::<C>(entry)?, &mut bytes)?;
-            push_entry(&mut tail, bytes.expose())?;
+            entries.push((length_of(bytes.expose())?, bytes));
         }
+        let tail = Vec::from_iter(entries.iter().flat_map(|(len, bytes)| [len, bytes.expose()]));
         let call = Call::Append {
             vote: vote::<C>(&request.vote)?,
             before: request.prev_log_id.as_ref().map(log_id::<C>).transpose()?,
             committed: request.leader_commit.as_ref().map(log_id::<C>).transpose()?,
         };
-        Ok(match self.link.ask(call, tail.expose()).await? {
+        Ok(match self.link.ask(call, &tail).await? {
             Reply::Appended(last) => Ok(last.map(to_log_id::<C>).transpose()?),
             Reply::HigherVote(higher) => Err(AppendError::HigherVote(to_vote::<C>(higher)?)),
             Reply::Conflict(at, hint) => {
@@ -111,14 +113,14 @@ impl<C: Types, T: Transport<C>> Client<C, T> {
     ) -> io::Result<SnapshotResponse<C>> {
         let meta = SecretBytes::from(self.wire.encode_meta(&convert::meta::<C>(&meta)?)?);
         let (of, mut at, mut is_last) = (new_id(), 0, false);
-        self.link.ask(Call::Begin { of }, meta.expose()).await?;
+        self.link.ask(Call::Begin { of }, &[meta.expose()]).await?;
         while !is_last {
             let (mut piece, mut len) = (SecretBytes::from(vec![0; self.link.piece()]), 0);
             while len < piece.len() && !is_last {
                 let count = snapshot.read(&mut piece.expose_mut()[len..]).await?;
                 (len, is_last) = (len + count, count == 0);
             }
-            self.link.ask(Call::Piece { of, at }, &piece.expose()[..len]).await?;
+            self.link.ask(Call::Piece { of, at }, &[&piece.expose()[..len]]).await?;
             at += len as u64;
         }
         let install = Call::Install { of, len: at, vote: vote::<C>(&leader)? };

@@ -59,7 +59,7 @@ impl<C: Types, T: Transport<C>> Link<C, T> {
     pub(super) async fn ask(
         &mut self,
         call: Call<C::NodeId>,
-        tail: &[u8],
+        tail: &[&[u8]],
     ) -> io::Result<Reply<C::NodeId>> {
         // The manager has a deadline for a command, and openraft cancels a snapshot.
         let may_last = matches!(call, Call::Sync | Call::Forward { .. } | Call::Install { .. });
@@ -72,7 +72,7 @@ impl<C: Types, T: Transport<C>> Link<C, T> {
             while at < request.len() {
                 let end = request.len().min(at + self.piece());
                 let part = Call::Part { of, at, is_last: end == request.len() };
-                let part = self.request(part, &request.expose()[at..end])?;
+                let part = self.request(part, &[&request.expose()[at..end]])?;
                 (reply, at) = (self.exchange(part).await?, end);
             }
         }
@@ -86,7 +86,7 @@ impl<C: Types, T: Transport<C>> Link<C, T> {
         Ok(reply)
     }
 
-    fn request(&self, call: Call<C::NodeId>, tail: &[u8]) -> io::Result<(u64, SecretBytes)> {
+    fn request(&self, call: Call<C::NodeId>, tail: &[&[u8]]) -> io::Result<(u64, SecretBytes)> {
         let id = new_id();
         Ok((id, encode(id, &(&self.to, call), tail)?))
     }
@@ -108,8 +108,10 @@ impl<C: Types, T: Transport<C>> Link<C, T> {
             self.round_trip = Some(took.min(self.round_trip.unwrap_or(took)));
         }
         self.earned = match took.saturating_sub(self.round_trip.unwrap_or_default()) {
-            _ if request.len() < piece => earned,
-            added if added < QUICK => Some(((piece * 2).min(MAX_REQUEST - AROUND), C::now())),
+            _ if request.len() < piece / 2 => earned,
+            added if added < QUICK => {
+                Some(((request.len() * 2).clamp(piece, MAX_REQUEST - AROUND), C::now()))
+            }
             added if added < QUICK * 2 => Some((piece, C::now())),
             _ => Some(((piece / 2).max(PIECE), C::now())),
         };

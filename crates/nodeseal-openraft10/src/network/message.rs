@@ -111,11 +111,13 @@ pub(super) fn head(id: u64, value: &impl Serialize) -> io::Result<Vec<u8>> {
     postcard::to_stdvec(&(VERSION, id.to_le_bytes(), value)).map_err(io::Error::other)
 }
 
-pub(super) fn encode(id: u64, value: &impl Serialize, tail: &[u8]) -> io::Result<SecretBytes> {
+/// Takes the tail in slices, so that a batch of entries is copied only once.
+pub(super) fn encode(id: u64, value: &impl Serialize, tail: &[&[u8]]) -> io::Result<SecretBytes> {
     let head = head(id, value)?;
-    let mut message = SecretBytes::with_capacity(head.len() + tail.len());
+    let mut message =
+        SecretBytes::with_capacity(head.len() + tail.iter().map(|it| it.len()).sum::<usize>());
     message.extend_from_slice(&head);
-    message.extend_from_slice(tail);
+    tail.iter().for_each(|bytes| message.extend_from_slice(bytes));
     Ok(message)
 }
 
@@ -129,11 +131,9 @@ pub(super) fn decode<T: DeserializeOwned>(message: &[u8]) -> (u64, io::Result<(T
     (u64::from_le_bytes(id), value.ok_or_else(|| invalid(why)))
 }
 
-/// Adds an entry to the tail of [`Call::Append`].
-pub(super) fn push_entry(tail: &mut SecretBytes, entry: &[u8]) -> io::Result<()> {
-    tail.extend_from_slice(&u32::try_from(entry.len()).map_err(io::Error::other)?.to_le_bytes());
-    tail.extend_from_slice(entry);
-    Ok(())
+/// Returns what precedes an entry in the tail of [`Call::Append`].
+pub(super) fn length_of(entry: &[u8]) -> io::Result<[u8; 4]> {
+    u32::try_from(entry.len()).map(u32::to_le_bytes).map_err(io::Error::other)
 }
 
 /// Takes the first entry out of such a tail.

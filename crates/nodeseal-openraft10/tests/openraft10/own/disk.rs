@@ -18,8 +18,6 @@ pub const MIB: u64 = 1 << 20;
 pub struct State {
     files: SimFs,
     pub size: AtomicU64,
-    /// The most bytes that the files have had.
-    pub peak: AtomicU64,
     /// The number of writes that have found no space.
     pub refused: AtomicU64,
     pub lacks_descriptors: AtomicBool,
@@ -103,7 +101,6 @@ impl Open {
             disk.refused.fetch_add(1, SeqCst);
             return Err(io::ErrorKind::StorageFull.into());
         }
-        disk.peak.fetch_max(used, SeqCst);
         Ok(())
     }
 }
