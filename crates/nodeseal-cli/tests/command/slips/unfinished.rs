@@ -50,7 +50,7 @@ fn no_command_removes_the_lock_silently() {
         let messages = |line: &str| {
             // An intact audit file is not restarted.
             if line.starts_with("audit") {
-                std::fs::remove_file(place.path("data/audit.log.end")).unwrap();
+                fs::remove_file(place.path("data/audit.log.end")).unwrap();
             }
             place.messages(line)
         };
