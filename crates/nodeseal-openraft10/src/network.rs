@@ -5,6 +5,8 @@ mod calls;
 mod inbox;
 mod link;
 mod message;
+mod running;
+mod server;
 mod transport;
 
 use core::fmt;
@@ -15,9 +17,12 @@ use nodeseal_raft::Wire;
 use nodeseal_raft::machine::{ClusterCommand, ClusterOutcome};
 use openraft::network::RaftNetworkFactory;
 
+pub(crate) use answer::answer;
 use calls::Client;
+pub(crate) use inbox::Inbox;
 use link::Link;
 pub use message::MAX_REQUEST;
+pub(crate) use server::Server;
 pub use transport::Transport;
 
 use crate::{Forward, Types};

@@ -1,7 +1,11 @@
 //! Readmitting a node that may have lost votes or entries.
 
+#[cfg(feature = "network")]
+mod answer;
+
 use core::fmt;
 use std::io;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use nodeseal::Store;
@@ -24,7 +28,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 ///
 /// Such a node may have forgotten votes and entries. [`LogStore::new`](crate::LogStore::new) refuses
 /// its store, so it cannot vote. Until a snapshot has replaced the log, the node's server passes the
-/// leader's messages to this type instead of `Raft`, and answers requests for votes with an error:
+/// leader's messages to this type instead of `Raft`, and answers requests for votes with an error. With the feature
+/// `network`, `Rejoin::answer` does both:
 ///
 /// ```no_run
 /// # use std::sync::Arc;
@@ -41,9 +46,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// ```
 ///
 /// The other nodes must form a majority: they elect a new leader when this one appears. They also
-/// must have a snapshot that is newer than that election, and have purged entries. openraft does
-/// both as its configuration says, or at once on the leader's `trigger().snapshot()` and
-/// `trigger().purge_log(u64::MAX)`. Without such a majority. See
+/// must have a snapshot that is newer than that election, and have purged entries. Both come
+/// as the log grows, or at once on the leader's `trigger().snapshot()` and
+/// `trigger().purge_log(u64::MAX)`. Without such a majority, see
 /// [`accept_loss`](crate::accept_loss).
 ///
 /// The state machine must keep its snapshots in [`Snapshots`](crate::Snapshots) of this store.
@@ -51,7 +56,10 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub struct Rejoin<C: RaftTypeConfig> {
     id: C::NodeId,
     rejoin: nodeseal_raft::Rejoin,
-    done: WatchSenderOf<C, bool>,
+    /// The lock only makes the handler `Sync`.
+    done: Mutex<WatchSenderOf<C, bool>>,
+    #[cfg(feature = "network")]
+    inbox: crate::network::Inbox<C>,
 }
 
 impl<C: Types> Rejoin<C> {
@@ -62,14 +70,21 @@ impl<C: Types> Rejoin<C> {
     /// Fails like [`LogStore::new`](crate::LogStore::new).
     pub fn new(id: C::NodeId, store: Store) -> io::Result<Self> {
         let (done, _) = C::watch_channel(store.accepted().is_empty());
-        Ok(Self { id, rejoin: nodeseal_raft::Rejoin::new::<C::NodeId>(store)?, done })
+        Ok(Self {
+            id,
+            rejoin: nodeseal_raft::Rejoin::new::<C::NodeId>(store)?,
+            done: Mutex::new(done),
+            #[cfg(feature = "network")]
+            inbox: Default::default(),
+        })
     }
 
     /// Waits until a snapshot has replaced the log. [`LogStore::new`](crate::LogStore::new) then
     /// accepts the store, and the server must pass all messages to `Raft`.
     pub async fn done(&self) {
         // It cannot fail: the sender is a field.
-        let _ = self.done.subscribe().wait_until(|done| *done).await;
+        let mut done = self.sender().subscribe();
+        let _ = done.wait_until(|done| *done).await;
     }
 
     /// Answers the leader in place of `Raft::append_entries`, and accepts no entries.
@@ -124,7 +139,7 @@ impl<C: Types> Rejoin<C> {
             return Err(stopped::<C>().await);
         }
         let following = convert::vote::<C>(&vote).map_err(failed)?;
-        let done = self.done.clone();
+        let done = self.sender();
         let then = move || {
             done.send_if_different(true);
         };
@@ -143,7 +158,11 @@ impl<C: Types> Rejoin<C> {
     }
 
     fn is_done(&self) -> bool {
-        *self.done.borrow_watched()
+        *self.sender().borrow_watched()
+    }
+
+    fn sender(&self) -> WatchSenderOf<C, bool> {
+        self.done.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 

@@ -84,8 +84,8 @@ where
     ///
     /// # Errors
     ///
-    /// Fails like [`NodeDir::open`], [`LogStore::new`], [`StateMachine::start`] and [`Raft::new`](openraft::Raft::new). If the store has an
-    /// [accepted loss](nodeseal::Store::accepted), run [`Rejoin`](crate::Rejoin) first.
+    /// Fails like [`NodeDir::open`], [`LogStore::new`], [`StateMachine::start`] and [`Raft::new`](openraft::Raft::new).
+    /// If the store has an [accepted loss](nodeseal::Store::accepted), run [`Rejoin`](crate::Rejoin) first.
     pub async fn open(
         id: C::NodeId,
         config: Arc<Config>,

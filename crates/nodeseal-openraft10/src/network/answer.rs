@@ -3,15 +3,14 @@
 use std::io;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use futures_util::future::ready;
+use futures_util::{FutureExt, TryFutureExt};
 use nodeseal::secret::SecretBytes;
+use nodeseal_raft::Wire;
 use nodeseal_raft::format::{LogId, Vote};
 use nodeseal_raft::machine::ClusterCommand;
-use nodeseal_raft::{Transfer, Wire};
-use openraft::Raft;
 use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest};
-use openraft::storage::{RaftStateMachine, Snapshot};
+use openraft::storage::Snapshot;
 use openraft::type_config::TypeConfigExt;
 use serde::Deserialize;
 use serde::de::value::{BytesDeserializer, Error as SerdeError};
@@ -20,67 +19,44 @@ use super::inbox::{Held, Inbox, Work};
 use super::message::{
     Call, MAX_CALL, MAX_ENTRIES, MAX_REQUEST, Reply, decode, head, invalid, new_id, take_entry,
 };
+use super::server::Server;
+use crate::Types;
 use crate::convert::{loaded, log_id, to_log_id, to_meta, to_vote, vote};
-use crate::{ClusterTypes, Forward, Manager, Snapshots, check_leader, write_as_leader};
 
 /// The time after which a call is answered with [`Reply::Working`], so that its caller can tell slow work from a silent link.
 const WORK: Duration = Duration::from_millis(300);
 
-impl<C, F, S> Manager<C, F, S>
-where
-    C: ClusterTypes,
-    F: Forward<C>,
-    S: RaftStateMachine<C, SnapshotData = Transfer>,
-{
-    /// Answers a request from another node's [`Network`](crate::Network). Send the result back: it also reports failures.
-    /// The call takes less than half a second, and you may drop its future. It works whichever network this node has.
-    ///
-    /// **A request controls the cluster, so pass only those of authenticated nodes.** It holds keys, so wipe it afterward.
-    ///
-    /// A request has up to [`MAX_REQUEST`](crate::MAX_REQUEST) bytes. Between requests, the node holds up to 1,024 unfinished
-    /// calls, with 128 MiB of requests in all, for 30 seconds each. A key command that arrives a second time is not written again:
-    /// it gets its first reply, or else an error that leaves its outcome unknown.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// # use nodeseal::secret::SecretBytes;
-    /// # use nodeseal_openraft10::{ClusterCommand, ClusterOutcome, Forward, Manager, Types};
-    /// # async fn serve<C, F>(manager: Manager<C, F>, request: SecretBytes, send: fn(Vec<u8>))
-    /// # where C: Types<D = ClusterCommand, R = ClusterOutcome>, F: Forward<C> {
-    /// send(manager.answer(request.expose()).await);
-    /// # }
-    /// ```
-    pub async fn answer(&self, request: &[u8]) -> Vec<u8> {
-        let (id, call) = decode::<(C::NodeId, Call<C::NodeId>)>(request);
-        let inbox = self.raft().extension::<Inbox<C>>();
-        let is_final = call.as_ref().is_ok_and(|((_, call), _)| call.is_final());
-        if let Some(again) = is_final.then(|| inbox.replied(id)).flatten() {
-            return again;
+/// Returns the reply of `node` to `request`.
+pub(crate) async fn answer<C: Types>(
+    node: impl Server<C>,
+    wire: io::Result<Wire>,
+    inbox: &Inbox<C>,
+    request: &[u8],
+) -> Vec<u8> {
+    let (id, call) = decode::<(C::NodeId, Call<C::NodeId>)>(request);
+    let is_final = call.as_ref().is_ok_and(|((_, call), _)| call.is_final());
+    if let Some(again) = is_final.then(|| inbox.replied(id)).flatten() {
+        return again;
+    }
+    let reply = async {
+        if request.len() > MAX_REQUEST {
+            return Err(invalid("the request is too long"));
         }
-        let reply = async {
-            if request.len() > MAX_REQUEST {
-                return Err(invalid("the request is too long"));
+        head(id, &Receiver { node, wire: wire?, inbox: inbox.clone() }.reply(call?).await?)
+    };
+    match reply.await {
+        Ok(reply) => {
+            if is_final {
+                inbox.note_reply(id, &reply);
             }
-            let (raft, snapshots) = (self.raft().clone(), self.snapshots());
-            let node = Receiver { inbox: inbox.clone(), wire: self.wire()?, raft, snapshots };
-            head(id, &node.reply(call?).await?)
-        };
-        match reply.await {
-            Ok(reply) => {
-                if is_final {
-                    inbox.note_reply(id, &reply);
-                }
-                reply
-            }
-            Err(error) => head(id, &Reply::<()>::Failed(error.to_string())).unwrap_or_default(),
+            reply
         }
+        Err(error) => head(id, &Reply::<()>::Failed(error.to_string())).unwrap_or_default(),
     }
 }
 
-struct Receiver<C: ClusterTypes, S: RaftStateMachine<C>> {
-    raft: Raft<C, S>,
-    snapshots: Snapshots<C>,
+struct Receiver<C: Types, S> {
+    node: S,
     wire: Wire,
     inbox: Inbox<C>,
 }
@@ -88,16 +64,13 @@ struct Receiver<C: ClusterTypes, S: RaftStateMachine<C>> {
 /// The receiver's id and the call, and the tail.
 type Request<'a, N> = ((N, Call<N>), &'a [u8]);
 
-impl<C: ClusterTypes, S: RaftStateMachine<C, SnapshotData = Transfer>> Receiver<C, S> {
+impl<C: Types, S: Server<C>> Receiver<C, S> {
     async fn reply(
         self,
         ((to, call), tail): Request<'_, C::NodeId>,
     ) -> io::Result<Reply<C::NodeId>> {
-        if to != *self.raft.node_id() {
-            return Err(io::Error::other(format!(
-                "this is node {}, not {to}",
-                self.raft.node_id()
-            )));
+        if to != *self.node.id() {
+            return Err(io::Error::other(format!("this is node {}, not {to}", self.node.id())));
         }
         // The leader sends no heartbeat while one is in flight, so a slow disk would cause an election.
         let is_heartbeat = matches!(call, Call::Append { .. }) && tail.is_empty();
@@ -176,12 +149,9 @@ impl<C: ClusterTypes, S: RaftStateMachine<C, SnapshotData = Transfer>> Receiver<
             }
             Call::HandOver { from, to, last } => {
                 let request = TransferLeaderRequest::new(to_vote::<C>(from)?, to, to_id(last)?);
-                Box::pin(async move {
-                    let taken = self.raft.handle_transfer_leader(request).await;
-                    taken.map_err(io::Error::other)?.map(|()| Reply::Done).map_err(io::Error::other)
-                })
+                self.node.take_over(request).map_ok(|()| Reply::Done).boxed()
             }
-            Call::Sync => self.write(ClusterCommand::default()).boxed(),
+            Call::Sync => self.node.write(ClusterCommand::default()).map_ok(Reply::Written).boxed(),
             Call::Forward { ticket } => {
                 // Tickets are in memory alone, so no restart or election can bring a used one back.
                 let Some(Held::Ticket) = self.inbox.take(ticket) else {
@@ -189,12 +159,12 @@ impl<C: ClusterTypes, S: RaftStateMachine<C, SnapshotData = Transfer>> Receiver<
                 };
                 let command =
                     ClusterCommand::deserialize(BytesDeserializer::<SerdeError>::new(tail));
-                self.write(command.map_err(io::Error::other)?).boxed()
+                self.node.write(command.map_err(io::Error::other)?).map_ok(Reply::Written).boxed()
             }
             Call::Begin { of } => {
                 let meta = to_meta::<C>(self.wire.decode_meta(tail)?)?;
                 Box::pin(async move {
-                    keep(of, Held::Snapshot(Box::new((meta, self.snapshots.begin().await?))));
+                    keep(of, Held::Snapshot(Box::new((meta, self.node.begin().await?))));
                     Ok(Reply::Done)
                 })
             }
@@ -214,10 +184,8 @@ impl<C: ClusterTypes, S: RaftStateMachine<C, SnapshotData = Transfer>> Receiver<
                 let ((meta, mut snapshot), leader) = (*held, to_vote::<C>(leader)?);
                 Box::pin(async move {
                     snapshot.finish(len).await?;
-                    let installed = self
-                        .raft
-                        .install_full_snapshot(leader.clone(), Snapshot { meta, snapshot });
-                    let theirs = installed.await.map_err(io::Error::other)?.vote;
+                    let theirs =
+                        self.node.install(leader.clone(), Snapshot { meta, snapshot }).await?;
                     if theirs == leader {
                         self.wire.note_accepted();
                     }
@@ -251,9 +219,8 @@ impl<C: ClusterTypes, S: RaftStateMachine<C, SnapshotData = Transfer>> Receiver<
     }
 
     async fn append(self, request: AppendEntriesRequest<C>) -> io::Result<Reply<C::NodeId>> {
-        check_leader(&self.raft, &request).await.map_err(io::Error::other)?;
         let has_entries = !request.entries.is_empty();
-        Ok(match self.raft.append_entries(request).await.map_err(io::Error::other)? {
+        Ok(match self.node.append(request).await? {
             Ok(last) => {
                 if has_entries {
                     self.wire.note_accepted();
@@ -269,18 +236,9 @@ impl<C: ClusterTypes, S: RaftStateMachine<C, SnapshotData = Transfer>> Receiver<
     }
 
     async fn vote(self, is_trial: bool, request: VoteRequest<C>) -> io::Result<Reply<C::NodeId>> {
-        let voted = if is_trial {
-            self.raft.pre_vote(request).await
-        } else {
-            self.raft.vote(request).await
-        };
-        let voted = voted.map_err(io::Error::other)?;
+        let voted = self.node.vote(is_trial, request).await?;
         let last = voted.last_log_id.as_ref().map(log_id::<C>).transpose()?;
         Ok(Reply::Voted { vote: vote::<C>(&voted.vote)?, is_granted: voted.vote_granted, last })
-    }
-
-    async fn write(self, command: ClusterCommand) -> io::Result<Reply<C::NodeId>> {
-        write_as_leader(&self.raft, command).await.map(Reply::Written)
     }
 }
 

@@ -9,12 +9,11 @@ use futures_util::future::BoxFuture;
 use nodeseal::secret::SecretBytes;
 use nodeseal_raft::Transfer;
 use nodeseal_raft::format::MAX_SNAPSHOT_META;
-use openraft::Instant;
 use openraft::type_config::TypeConfigExt;
 use openraft::type_config::alias::{InstantOf, SnapshotMetaOf};
+use openraft::{Instant, RaftTypeConfig};
 
 use super::message::{MAX_CALL, Reply};
-use crate::Types;
 
 /// The most calls that are held, and their bytes. Beyond either, the oldest is dropped.
 const CALLS: usize = 1024;
@@ -29,7 +28,7 @@ const LOOK: Duration = Duration::from_millis(100);
 
 pub(super) type Work<N> = BoxFuture<'static, io::Result<Reply<N>>>;
 
-pub(super) enum Held<C: Types> {
+pub(super) enum Held<C: RaftTypeConfig> {
     Ticket,
     Parts(SecretBytes),
     Snapshot(Box<(SnapshotMetaOf<C>, Transfer)>),
@@ -37,7 +36,7 @@ pub(super) enum Held<C: Types> {
     Work(Work<C::NodeId>, usize),
 }
 
-struct Calls<C: Types> {
+struct Calls<C: RaftTypeConfig> {
     /// Each with its id and its time, the oldest first.
     all: VecDeque<(u64, InstantOf<C>, Held<C>)>,
     is_swept: bool,
@@ -46,9 +45,9 @@ struct Calls<C: Types> {
 }
 
 /// Clones share the calls.
-pub(super) struct Inbox<C: Types>(Arc<Mutex<Calls<C>>>);
+pub(crate) struct Inbox<C: RaftTypeConfig>(Arc<Mutex<Calls<C>>>);
 
-impl<C: Types> Held<C> {
+impl<C: RaftTypeConfig> Held<C> {
     const fn len(&self) -> usize {
         match self {
             Self::Ticket => 0,
@@ -59,7 +58,7 @@ impl<C: Types> Held<C> {
     }
 }
 
-impl<C: Types> Inbox<C> {
+impl<C: RaftTypeConfig> Inbox<C> {
     fn calls(&self) -> MutexGuard<'_, Calls<C>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -122,13 +121,13 @@ impl<C: Types> Inbox<C> {
     }
 }
 
-impl<C: Types> Clone for Inbox<C> {
+impl<C: RaftTypeConfig> Clone for Inbox<C> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
 }
 
-impl<C: Types> Default for Inbox<C> {
+impl<C: RaftTypeConfig> Default for Inbox<C> {
     fn default() -> Self {
         Self(Arc::new(Mutex::new(Calls {
             all: VecDeque::new(),

@@ -11,8 +11,9 @@ use openraft::RaftTypeConfig;
 /// from nodes.
 ///
 /// [`Network`](crate::Network) limits the time of both methods, to three seconds for connecting, and to one to five for a call,
-/// by its length. A connection's first call has three more. It drops a connection after an error or an abandoned call, and opens separate ones for entries, heartbeats
-/// and snapshots. A proxy may repeat a request: that writes nothing twice, although it can fail the call.
+/// by its length. A connection's first call has three more. It drops a connection after an error or an abandoned call,
+/// and opens separate ones for entries, heartbeats and snapshots. A proxy may repeat a request: that writes nothing
+/// twice, although it can fail the call.
 ///
 /// # Examples
 ///

@@ -12,7 +12,7 @@ use std::time::Duration;
 use nodeseal::fs::SimFs;
 use nodeseal::keyring::Way;
 use nodeseal::{Alert, NodeDir, Protector, UnlockKey};
-use nodeseal_openraft10::{MAX_REQUEST, Network, Transport, WithKeys, config, unlock};
+use nodeseal_openraft10::{MAX_REQUEST, Network, Rejoin, Transport, WithKeys, config, unlock};
 use openraft::BasicNode;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -39,6 +39,7 @@ struct Line {
     /// The requests that have arrived, while this is `Some`.
     seen: Mutex<Option<Vec<Vec<u8>>>>,
     manager: Mutex<Option<Manager>>,
+    rejoin: Mutex<Option<Arc<Rejoin<Types>>>>,
 }
 
 struct Plug(Arc<BTreeMap<u64, Line>>);
@@ -69,7 +70,11 @@ impl Transport<Types> for Plug {
             *request.last_mut().unwrap() ^= 1;
         }
         line.seen.lock().unwrap().iter_mut().for_each(|seen| seen.push(request.clone()));
-        let manager = line.manager.lock().unwrap().clone();
+        let (manager, rejoin) =
+            (line.manager.lock().unwrap().clone(), line.rejoin.lock().unwrap().clone());
+        if let Some(rejoin) = rejoin {
+            return Ok(rejoin.answer(&request).await);
+        }
         let manager = manager.ok_or(io::ErrorKind::ConnectionRefused)?;
         if line.repeats.load(SeqCst) {
             manager.answer(&request).await;

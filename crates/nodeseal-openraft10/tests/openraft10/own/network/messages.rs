@@ -1,6 +1,7 @@
 //! Requests that are repeated, misread, too many, or those of the fixture. They are built here from `docs/formats.md`.
 
 use nodeseal::cluster::{Labels, Outcome, Request};
+use nodeseal::store::{Accept, Options};
 use nodeseal_openraft10::{ClusterOutcome, ManagerError};
 
 use super::*;
@@ -195,4 +196,33 @@ async fn a_node_that_would_misread_an_entry_refuses_it_and_is_not_ready_until_it
     assert!(cluster.has_problem(3, "entries_refused") && health.to_string().contains("`Add`"));
     cluster.lines[&3].changes_types.store(false, SeqCst);
     until(async || node.dir.health().is_ready() && node.rows.all() == [&*row]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_has_lost_a_part_of_its_log_rejoins() {
+    let mut cluster = Cluster::of(3).await;
+    cluster.write(&[1], "before").await;
+    cluster.stop(3).await;
+    let node = &cluster.nodes[&3];
+    nodeseal::fs::Fs::remove(&node.disk, "/raft/store.high-water".as_ref()).unwrap();
+    let dir = node.dir.clone().log("raft", || Options::new("raft").accept(Accept::HighWater));
+    let key = Way::read_saved(cluster.key.to_text().as_bytes()).unwrap();
+    let store = dir.open(&unlock(&dir, Some(key)).await.unwrap()).unwrap();
+    assert!(!store.accepted().is_empty());
+    let rejoin = Arc::new(Rejoin::new(3, store.clone()).unwrap());
+    let vote = [1, 0, 0, 0, 0, 0, 0, 0, 0, 3, 4, 0, 99, 1, 1, 0, 1, 99, 1, 1, 99, 0];
+    assert_eq!(rejoin.answer(&vote).await[HEAD], FAILED);
+    *cluster.lines[&3].rejoin.lock().unwrap() = Some(rejoin);
+    until(async || {
+        for manager in [1, 2].map(|id| cluster.manager(id)) {
+            manager.raft().trigger().snapshot().await.unwrap();
+            manager.raft().trigger().purge_log(u64::MAX).await.unwrap();
+        }
+        store.accepted().is_empty()
+    })
+    .await;
+    drop((store, cluster.lines[&3].rejoin.lock().unwrap().take()));
+    cluster.start(3).await;
+    cluster.write(&[1, 2, 3], "after").await;
+    until(async || cluster.nodes[&3].rows.all() == ["before", "after"]).await;
 }

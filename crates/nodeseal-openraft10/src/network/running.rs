@@ -1,0 +1,93 @@
+//! A running node as the receiver of requests.
+
+use std::io;
+
+use nodeseal_raft::Transfer;
+use nodeseal_raft::machine::{ClusterCommand, ClusterOutcome};
+use openraft::Raft;
+use openraft::raft::{
+    AppendEntriesRequest, AppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
+};
+use openraft::storage::RaftStateMachine;
+use openraft::type_config::alias::SnapshotOf;
+
+use super::answer::answer;
+use super::server::Server;
+use crate::{ClusterTypes, Forward, Manager, Snapshots, check_leader, write_as_leader};
+
+impl<C, F, S> Manager<C, F, S>
+where
+    C: ClusterTypes,
+    F: Forward<C>,
+    S: RaftStateMachine<C, SnapshotData = Transfer>,
+{
+    /// Answers a request from another node's [`Network`](crate::Network). Send the result back: it also reports failures.
+    /// The call takes less than half a second, and you may drop its future. It works whichever network this node has.
+    ///
+    /// **A request controls the cluster, so pass only those of authenticated nodes.** It holds keys, so wipe it afterward.
+    ///
+    /// A request has up to [`MAX_REQUEST`](crate::MAX_REQUEST) bytes. Between requests, the node holds up to 1,024 unfinished
+    /// calls, with 128 MiB of requests in all, for 30 seconds each. A key command that arrives a second time is not written again:
+    /// it gets its first reply, or else an error that leaves its outcome unknown.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::secret::SecretBytes;
+    /// # use nodeseal_openraft10::{ClusterCommand, ClusterOutcome, Forward, Manager, Types};
+    /// # async fn serve<C, F>(manager: Manager<C, F>, request: SecretBytes, send: fn(Vec<u8>))
+    /// # where C: Types<D = ClusterCommand, R = ClusterOutcome>, F: Forward<C> {
+    /// send(manager.answer(request.expose()).await);
+    /// # }
+    /// ```
+    pub async fn answer(&self, request: &[u8]) -> Vec<u8> {
+        let node = Running { raft: self.raft().clone(), snapshots: self.snapshots() };
+        answer(node, self.wire(), &self.raft().extension(), request).await
+    }
+}
+
+struct Running<C: ClusterTypes, S: RaftStateMachine<C>> {
+    raft: Raft<C, S>,
+    snapshots: Snapshots<C>,
+}
+
+impl<C: ClusterTypes, S: RaftStateMachine<C, SnapshotData = Transfer>> Server<C> for Running<C, S> {
+    fn id(&self) -> &C::NodeId {
+        self.raft.node_id()
+    }
+
+    async fn append(self, request: AppendEntriesRequest<C>) -> io::Result<AppendResult<C>> {
+        check_leader(&self.raft, &request).await.map_err(io::Error::other)?;
+        self.raft.append_entries(request).await.map_err(io::Error::other)
+    }
+
+    async fn begin(self) -> io::Result<Transfer> {
+        self.snapshots.begin().await
+    }
+
+    async fn install(
+        self,
+        vote: C::Vote,
+        snapshot: SnapshotOf<C, Transfer>,
+    ) -> io::Result<C::Vote> {
+        Ok(self.raft.install_full_snapshot(vote, snapshot).await.map_err(io::Error::other)?.vote)
+    }
+
+    async fn vote(self, is_trial: bool, request: VoteRequest<C>) -> io::Result<VoteResponse<C>> {
+        let voted = if is_trial {
+            self.raft.pre_vote(request).await
+        } else {
+            self.raft.vote(request).await
+        };
+        voted.map_err(io::Error::other)
+    }
+
+    async fn take_over(self, request: TransferLeaderRequest<C>) -> io::Result<()> {
+        let taken = self.raft.handle_transfer_leader(request).await;
+        taken.map_err(io::Error::other)?.map_err(io::Error::other)
+    }
+
+    async fn write(self, command: ClusterCommand) -> io::Result<Option<ClusterOutcome>> {
+        write_as_leader(&self.raft, command).await
+    }
+}
