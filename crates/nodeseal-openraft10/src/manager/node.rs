@@ -7,7 +7,8 @@ use nodeseal::{Keyring, NodeDir};
 use nodeseal_raft::machine::{Application, ClusterCommand, ClusterOutcome, Reply};
 use nodeseal_raft::{Transfer, open_log};
 use openraft::Config;
-use openraft::errors::{ClientWriteError, RaftError};
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
 use openraft::network::{NetSnapshot, RaftNetworkFactory};
 use openraft::storage::RaftStateMachine;
 use openraft::type_config::TypeConfigExt;
@@ -137,8 +138,8 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     /// or stop the leader by its size or its encoding. One that makes [`Application::apply`] fail still stops the nodes.
     ///
     /// Call it on the leader. Like openraft's `client_write`, it does not forward. `ForwardToLeader` means that nothing was
-    /// written, so try again also if it names no leader, as right after a hand-over. While the disk is nearly full, the call
-    /// waits for a purge.
+    /// written, so try again also if it names no leader, as right after a hand-over. After any other inner error, the command may
+    /// have been written. While the disk is nearly full, the call waits for a purge.
     ///
     /// A hand-written network must carry your largest command within an append's `soft_ttl`, which is three quarters of
     /// openraft's `heartbeat_interval`: an entry that always times out blocks all later ones.
@@ -171,6 +172,9 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     where
         C: Types<R = Reply<R>>,
     {
+        if let Some(to) = self.successor() {
+            return Ok(Err(RaftError::APIError(to.into())));
+        }
         match self.shared.write_own(command, |command| self.raft().client_write(command)).await? {
             Ok(written) => {
                 let reply = written.data.into_own().map(Ok);
@@ -178,6 +182,18 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             }
             Err(error) => Ok(Err(error)),
         }
+    }
+
+    /// Returns the leader that this node knew when openraft stopped. Its own error would leave open whether a write was made.
+    fn successor(&self) -> Option<ForwardToLeader<C>> {
+        let watched = self.raft().metrics();
+        let it = watched.borrow_watched();
+        let leader =
+            it.current_leader.as_ref().filter(|id| it.running_state.is_err() && **id != it.id)?;
+        Some(ForwardToLeader::new(
+            leader.clone(),
+            it.membership_config.membership().get_node(leader)?.clone(),
+        ))
     }
 
     fn maintained(mut self, dir: &NodeDir) -> Self

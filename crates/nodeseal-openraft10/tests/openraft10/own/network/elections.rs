@@ -52,8 +52,11 @@ async fn a_leader_that_is_stopped_hands_over_to_the_node_that_answers_and_frees_
     cluster.forbid_elections();
     cluster.lines[&5].is_cut.store(true, SeqCst);
     cluster.write(&[1], "before").await;
+    let stopped = cluster.manager(1);
     cluster.stop(1).await;
-    cluster.write(&[2, 3, 4], "after").await;
+    let refusal = stopped.write(add("late")).await.unwrap().unwrap_err();
+    drop(stopped);
+    cluster.write(&[refusal.forward_to_leader().unwrap().leader_id.unwrap()], "after").await;
     cluster.start(1).await;
     until(async || cluster.nodes[&1].dir.health().is_ready()).await;
     assert_eq!(cluster.nodes[&1].rows.all(), ["before", "after"]);
