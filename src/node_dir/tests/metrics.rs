@@ -130,7 +130,8 @@ fn the_values_follow_the_keys_and_the_log() {
     let _ = keyring.reconcile(&keyring.lock_record().with_pending(&key(3)).unwrap()).unwrap();
     is("pending_actions", "", 1);
     is("leak_unfinished", "", 0);
-    leak(keyring);
+    let leaked = keyring.lock_record().with_key(&key(4)).unwrap().with_leak();
+    let _ = keyring.reconcile(&leaked).unwrap();
     is("leak_unfinished", "", 1);
 }
 
