@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use libfuzzer_sys::fuzz_target;
 use nodeseal::fs::SimFs;
@@ -40,13 +40,20 @@ impl Transport<Types> for Nowhere {
     }
 }
 
-async fn node() -> Result<Manager<Types, Network<Nowhere>>, Box<dyn std::error::Error>> {
+/// The store stays between inputs, because its threads take seconds to end. No request changes it.
+static STORE: LazyLock<Store> = LazyLock::new(|| store().expect("nothing fails on this disk"));
+
+fn store() -> nodeseal::Result<Store> {
     let disk = Arc::new(SimFs::new());
     let at = |path| Location::on(disk.clone(), path);
     let keyring =
         Keyring::create(at("/keys"), &Identity::new("prod", "m2")?, Protector::none(), &[])?;
     let options = Options::new("raft").segment_size(4096).prepare_ahead(false);
-    let log = LogStore::new(Store::create(at("/raft"), &keyring, options)?)?;
+    Store::create(at("/raft"), &keyring, options)
+}
+
+async fn node() -> Result<Manager<Types, Network<Nowhere>>, Box<dyn std::error::Error>> {
+    let log = LogStore::new(STORE.clone())?;
     let machine = StateMachine::start(&log, "/audit").await?;
     let (replica, network) = (machine.replica().clone(), Network::new(Nowhere));
     let raft = Raft::new(2, config().into(), network.clone(), log, machine).await?;
@@ -83,8 +90,6 @@ async fn run(mut data: &[u8]) {
 }
 
 fuzz_target!(|data: &[u8]| {
-    nodeseal_fuzz::await_threads(|| {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
-        runtime.expect("it needs no descriptor").block_on(run(data));
-    });
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+    runtime.expect("it needs no descriptor").block_on(run(data));
 });
