@@ -36,12 +36,16 @@ pub enum BackupRefusal {
     OtherStore,
     /// The unlock key that would open the backup is exposed, or may be.
     ExposedKey,
+    /// No raft node could be restored from the backup, because the store has an accepted loss, or has purged entries
+    /// that its own snapshot does not cover.
+    Incomplete,
 }
 
 impl BackupRefusal {
     pub(super) const fn advice(self) -> &'static str {
         match self {
             Self::ExposedKey => "change the unlock key first, or give the backup a key of its own",
+            Self::Incomplete => "back up another node",
             Self::Newer => {
                 "if the store was put back, restore that backup or its .kept copy; otherwise choose another path"
             }
@@ -63,6 +67,11 @@ impl fmt::Display for BackupRefusal {
             Self::Newer => "has later changes than this store",
             Self::OtherStore => "is the backup of another store",
             Self::ExposedKey => return f.write_str("would open with a key that may have leaked"),
+            Self::Incomplete => {
+                return f.write_str(
+                    "could not be restored, because the store has an accepted loss or keeps its snapshots elsewhere",
+                );
+            }
         };
         write!(f, "already exists and {what}")
     }

@@ -8,6 +8,7 @@ use crate::error::{BackupRefusal, Error, Result};
 use crate::fs::{Fs, RealFs};
 use crate::key::{Credential, Identity, valid_name};
 use crate::keyring::{KeyFileInspection, Keyring, KeyspaceId, LockedKeyring, Protector};
+use crate::seal::LogId;
 use crate::time::Time;
 
 mod contents;
@@ -29,13 +30,13 @@ const POLITE: usize = 2;
 
 /// The ways in which backups differ. The default is that of [`Store::backup`].
 #[derive(Clone, Copy, Default)]
-pub(crate) struct BackupRules<'a> {
-    pub(crate) protector: Option<&'a Protector>,
-    pub(crate) omits_attachments: bool,
-    /// The node is a raft member, and may have replaced one of its name. That one's backup is kept instead of refused.
-    pub(crate) is_member: bool,
+struct BackupRules<'a> {
+    protector: Option<&'a Protector>,
+    /// The node is a raft member. Its backup has no attachments, and must hold the whole state. It may have replaced a
+    /// member of its name, whose backup is kept instead of refused.
+    is_member: bool,
     /// The cluster is restored, so the backups of all its earlier stores are kept too.
-    pub(crate) is_restored: bool,
+    is_restored: bool,
 }
 
 /// The metadata of a [`StoreBackup`].
@@ -52,6 +53,8 @@ pub struct StoreBackupInfo {
     pub sequence: u64,
     /// The index of the last entry.
     pub index: u64,
+    /// The raft term of the last entry. Only a raft adapter's `backup_alone` sets it, and only if the log is not empty.
+    pub term: Option<u64>,
     /// The creation time.
     pub time: Time,
     /// The earlier backups at this path that were renamed instead of replaced, because they were damaged or may hold
@@ -87,7 +90,7 @@ impl Store {
     ///
     /// See [`StoreBackup`].
     pub fn backup(&self, path: impl AsRef<Path>) -> Result<StoreBackupInfo> {
-        self.back_up(path.as_ref(), BackupRules::default())
+        self.back_up(path.as_ref(), BackupRules::default()).map(|(info, _)| info)
     }
 
     /// Like [`Store::backup`], but only `protector` opens the backup. Use it if the key file's slots cannot be trusted.
@@ -115,13 +118,22 @@ impl Store {
         path: impl AsRef<Path>,
         protector: Protector,
     ) -> Result<StoreBackupInfo> {
-        self.back_up(
-            path.as_ref(),
-            BackupRules { protector: Some(&protector), ..BackupRules::default() },
-        )
+        let rules = BackupRules { protector: Some(&protector), ..BackupRules::default() };
+        self.back_up(path.as_ref(), rules).map(|(info, _)| info)
     }
 
-    pub(crate) fn back_up(&self, path: &Path, rules: BackupRules<'_>) -> Result<StoreBackupInfo> {
+    /// Writes a raft member's backup, which has no attachments, and also returns the id at which its log ends. It is
+    /// public for `nodeseal-raft`.
+    #[doc(hidden)]
+    pub fn back_up_member(
+        &self,
+        path: &Path,
+        is_restored: bool,
+    ) -> Result<(StoreBackupInfo, LogId)> {
+        self.back_up(path, BackupRules { protector: None, is_member: true, is_restored })
+    }
+
+    fn back_up(&self, path: &Path, rules: BackupRules<'_>) -> Result<(StoreBackupInfo, LogId)> {
         self.inner.process.check()?;
         let guard = |sequence| self.guard(path, sequence, rules);
         for _ in 0..POLITE {
@@ -142,17 +154,21 @@ impl Store {
     fn write_backup(
         &self,
         path: &Path,
-        BackupRules { protector, omits_attachments, .. }: BackupRules<'_>,
+        BackupRules { protector, is_member, .. }: BackupRules<'_>,
         pauses: bool,
         guard: impl FnOnce(Option<u64>) -> Result<Previous>,
-    ) -> Result<StoreBackupInfo> {
+    ) -> Result<(StoreBackupInfo, LogId)> {
         let inner = &*self.inner;
         let moment = Moment::of(self, pauses)?;
+        if is_member && !moment.is_whole() {
+            let why = BackupRefusal::Incomplete;
+            return Err(Error::BackupRefused { path: path.to_owned(), why });
+        }
         // In this order, so that nothing from after a leak goes under the leaked key.
         let keys = inner.keyring.for_backup(
             protector.map(Protector::duplicate),
             file::KEYSPACE,
-            omits_attachments,
+            is_member,
         )?;
         // An older key file does not know which of its slots were removed since.
         let keys =
@@ -160,7 +176,7 @@ impl Store {
         let why = BackupRefusal::ExposedKey;
         let keys = keys.ok_or_else(|| Error::BackupRefused { path: path.to_owned(), why })?;
         let (name, store, time) = (inner.name.clone(), inner.keyspace.id(), Time::now());
-        let (sequence, index) = (moment.durable, moment.seen.state.last.index);
+        let (sequence, index, end) = (moment.durable, moment.seen.state.last.index, moment.end());
         let facts = format!(
             "{MAGIC} {VERSION}\nname {name}\nstore {store}\nsequence {sequence}\nindex {index}\ntime {}\n",
             time.nanos(),
@@ -176,7 +192,11 @@ impl Store {
         )?;
         let identity = inner.keyring.identity().clone();
         let (kept, temporary) = previous::beside(&*inner.fs, path);
-        Ok(StoreBackupInfo { identity, name, store, sequence, index, time, kept, temporary })
+        let term = None;
+        Ok((
+            StoreBackupInfo { identity, name, store, sequence, index, term, time, kept, temporary },
+            end,
+        ))
     }
 
     /// Checks that a backup at `sequence`, or of the present, may replace what is at `path`.
@@ -278,8 +298,17 @@ impl StoreBackup {
         let (name, store, sequence, index, time) = facts;
         let identity = stream.inspection.identity.clone();
         let (kept, temporary) = previous::beside(fs, path);
-        let info =
-            StoreBackupInfo { identity, name, store, sequence, index, time, kept, temporary };
+        let info = StoreBackupInfo {
+            identity,
+            name,
+            store,
+            sequence,
+            index,
+            term: None,
+            time,
+            kept,
+            temporary,
+        };
         Ok(Self { info, path: path.to_owned(), stream })
     }
 

@@ -20,7 +20,11 @@ const COMMITTED: u64 = 5;
 
 /// Returns entries of a log whose leader of term 1 was followed by that of `term` at index `elected`. Each command adds
 /// a worker that is named after its index.
-fn request(term: u64, elected: u64, indices: RangeInclusive<u64>) -> AppendEntriesRequest<Types> {
+pub(super) fn request(
+    term: u64,
+    elected: u64,
+    indices: RangeInclusive<u64>,
+) -> AppendEntriesRequest<Types> {
     let id = |index| log_id(if index < elected { 1 } else { term }, 1, index);
     let payload = |index: u64| match index {
         0 => {
@@ -43,7 +47,7 @@ fn request(term: u64, elected: u64, indices: RangeInclusive<u64>) -> AppendEntri
     }
 }
 
-fn worker(index: u64) -> NodeId {
+pub(super) fn worker(index: u64) -> NodeId {
     NodeId::new(&format!("w{index}")).unwrap()
 }
 

@@ -243,6 +243,21 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
         self.shared.backup(path).await
     }
 
+    /// Writes a backup of this node's whole log, for a cluster that has lost its majority for good. The result has the
+    /// last term and index, by which you choose among survivors. Restore it under a new unlock key, with
+    /// [`restore_with`](crate::restore_with), or with [`state_in`](crate::state_in) if you have no state machine of
+    /// your own.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Shared::backup_alone`], which has an example.
+    pub async fn backup_alone(
+        &self,
+        path: impl Into<PathBuf>,
+    ) -> Result<nodeseal::store::StoreBackupInfo, ManagerError> {
+        self.shared.backup_alone(path).await
+    }
+
     /// Calls [`Manager::backup`], which saves no attachments either.
     ///
     /// # Errors

@@ -89,6 +89,35 @@ pub fn restore_with<C: RaftTypeConfig, A: Application<Command = C::D>>(
     nodeseal_raft::machine::restore_with(backup, new_key, leader, membership, create)
 }
 
+/// Returns the state for [`restore`] from the backup of [`Manager::backup_alone`](crate::Manager::backup_alone) or
+/// `nodeseal store backup`, for a cluster without a state machine of its own. Pass a `new_key`, because the survivor
+/// may have missed a leak.
+///
+/// # Errors
+///
+/// Fails like [`nodeseal_raft::machine::state_in`].
+///
+/// # Examples
+///
+/// ```
+/// # use nodeseal::{NodeDir, Protector, UnlockKey, store::StoreBackup};
+/// # use nodeseal_openraft::{restore, state_in};
+/// # fn example<C: openraft::RaftTypeConfig<NodeId = u64>>(
+/// #     dir: NodeDir, old_key: UnlockKey, new_key: UnlockKey, address: C::Node,
+/// # ) -> Result<(), Box<dyn std::error::Error>> {
+/// let state = state_in::<C>(StoreBackup::open("m1.rescue")?.unlock(&old_key)?, Some(&new_key))?;
+/// let protector = Protector::lock_record(state.lock_record().ok_or("it has no lock record")?);
+/// restore::<C>(&dir.create(protector, &[])?, 7, address, &state)?;
+/// # Ok(())
+/// # }
+/// ```
+pub fn state_in<C: RaftTypeConfig>(
+    backup: VerifiedBackup,
+    new_key: Option<&UnlockKey>,
+) -> Result<Cluster, Error> {
+    nodeseal_raft::machine::state_in::<C::NodeId, C::Node>(backup, new_key)
+}
+
 /// The first leader and the members of a cluster.
 type Founded<N, M> = (LeaderId<N>, Membership<N, M>);
 

@@ -23,7 +23,7 @@ use nodeseal::{Error, Store};
 
 pub use application::{Application, Reply};
 pub use replica::AsyncReplica;
-pub use restore::{restore, restore_with};
+pub use restore::{restore, restore_with, state_in};
 pub use with_keys::WithKeys;
 
 pub use crate::command::{ClusterCommand, ClusterOutcome};

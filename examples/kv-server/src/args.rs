@@ -73,7 +73,12 @@ pub(crate) enum Command {
     /// Revokes all certificates that a client or another operator has now, for good.
     Revoke { name: String },
     /// Writes a backup on the machine of the first node that answers. It replaces an earlier backup at that path, for good.
-    Backup { path: PathBuf },
+    Backup {
+        path: PathBuf,
+        /// Save all that one node has, when the majority is lost for good. Name that node alone in --nodes.
+        #[arg(long)]
+        alone: bool,
+    },
     /// Stores the text on the standard input under a name.
     Put { name: String },
     /// Prints the text that is stored under a name.

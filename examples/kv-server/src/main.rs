@@ -140,9 +140,17 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
             order(Order::Revoke(name, last.max(authority::now()?))).await?;
             confirm_revocation(remote()?).await
         }
-        Command::Backup { path } => match order(Order::Backup(path)).await? {
-            Answer::Text(text) => Ok(writeln!(stdout(), "{text}")?),
-            _ => Err("the node has not answered with a text".into()),
+        Command::Backup { alone: true, .. } if nodes.len() > 1 => {
+            Err("each survivor has a log of its own: name one in --nodes".into())
+        }
+        Command::Backup { path, alone } => match order(Order::Backup { path, alone }).await {
+            Ok(Answer::Text(text)) => Ok(writeln!(stdout(), "{text}")?),
+            Ok(_) => Err("the node has not answered with a text".into()),
+            Err(error) if alone => Err(error),
+            Err(error) => {
+                Err(format!("{error}\nif the majority is lost for good, use `backup --alone`")
+                    .into())
+            }
         },
         Command::Put { .. } if identity.as_deref().is_some_and(files::is_stdin) => {
             Err("the standard input is the value: pass the identity as a file or as <(COMMAND)"

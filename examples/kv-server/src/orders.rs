@@ -27,7 +27,10 @@ pub(crate) enum Order {
     Leak(Secret),
     /// A new identity for this node.
     Renew(Secret),
-    Backup(PathBuf),
+    Backup {
+        path: PathBuf,
+        alone: bool,
+    },
     Invite(u64),
     Add(u64, String),
     Dismiss(u64),
@@ -80,6 +83,10 @@ pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option
             return text(Vec::from_iter(strays.chain(lines)).join("\n"));
         }
         Order::Renew(identity) => renew(node, identity).await?,
+        Order::Backup { path, alone } if alone || node.dir.health().is_ready() => {
+            return text(back_up(node, &path, alone).await?);
+        }
+        Order::Backup { .. } => return Ok(None),
         _ if !node.dir.health().is_ready() => return Ok(None),
         Order::Rotate(key) => change(KeyIntent::rotate(&key.to_key()?)).await?,
         Order::Confirm(key) => change(KeyIntent::confirm(&key.to_key()?)).await?,
@@ -88,14 +95,6 @@ pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option
             change(KeyIntent::drop_recovery(&key.to_key()?)).await?;
             // This program enrolls none.
             change(KeyIntent::decline_recovery()).await?;
-        }
-        Order::Backup(path) => {
-            let path = std::path::absolute(path)?;
-            if !path.parent().is_some_and(Path::is_dir) {
-                return Err("the backup's directory does not exist on this node's machine".into());
-            }
-            manager.backup(&path).await?;
-            return text(format!("node {} has written {}", node.id, path.display()));
         }
         _ if !members::leads(node) => return Ok(None),
         Order::Invite(id) => {
@@ -135,6 +134,20 @@ pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option
         }
     }
     text(String::new())
+}
+
+async fn back_up(node: &Node, path: &Path, alone: bool) -> Result<String> {
+    let path = std::path::absolute(path)?;
+    if !path.parent().is_some_and(Path::is_dir) {
+        return Err("the backup's directory does not exist on this node's machine".into());
+    }
+    let written = format!("node {} has written {}", node.id, path.display());
+    if !alone {
+        node.manager.backup(&path).await?;
+        return Ok(written);
+    }
+    let info = node.manager.backup_alone(&path).await?;
+    Ok(format!("{written}: term {}, index {}", info.term.unwrap_or(0), info.index))
 }
 
 /// Replaces this node's TLS key, and waits until the cluster has revoked the old certificate.

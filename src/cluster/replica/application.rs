@@ -11,7 +11,7 @@ use crate::crypto::verdict;
 use crate::error::{Misuse, Result};
 use crate::key::{Card, LockRecord, UnlockKey};
 use crate::keyring::Keyring;
-use crate::store::backup::BackupRules;
+use crate::seal::LogId;
 use crate::store::{Change, Store, StoreBackupInfo, VerifiedBackup};
 use crate::time::Time;
 
@@ -41,15 +41,31 @@ impl Replica<Engine> {
 }
 
 impl<L> Replica<L> {
-    pub(super) fn back_up_whole(&self, store: &Store, path: &Path) -> Result<BackupInfo> {
+    /// Fails if the next rows would be sealed under a key that has leaked. It is public for `nodeseal-raft`.
+    #[doc(hidden)]
+    pub fn prepare_row_key(&self) -> Result<()> {
+        let Some(followed) = self.keyring.shared().rows.followed_leak() else { return Ok(()) };
+        // A key file that has failed to follow a leak takes its keys for clean.
+        let leaked = self.cluster().lock_record().map_or(0, |record| record.leaked());
+        if leaked > followed {
+            self.follow_lock()?;
+        }
+        self.keyring.shared().prepare_row_key()
+    }
+
+    /// Like [`Store::back_up_member`], under this replica's lock record. It is public for `nodeseal-raft`.
+    #[doc(hidden)]
+    pub fn back_up_member(&self, store: &Store, path: &Path) -> Result<(StoreBackupInfo, LogId)> {
         // The backup gets the key file's slots, and a key file that lags may have a leaked one.
         self.follow_lock()?;
+        let is_restored = self.cluster().incarnation().number() > 0;
+        store.back_up_member(path, is_restored)
+    }
+
+    pub(super) fn back_up_whole(&self, store: &Store, path: &Path) -> Result<BackupInfo> {
         let incarnation = self.cluster().incarnation();
-        let is_restored = incarnation.number() > 0;
-        let rules =
-            BackupRules { protector: None, omits_attachments: true, is_member: true, is_restored };
-        let StoreBackupInfo { identity, store, index, time, kept, temporary, .. } =
-            store.back_up(path, rules)?;
+        let (StoreBackupInfo { identity, store, index, time, kept, temporary, .. }, _) =
+            self.back_up_member(store, path)?;
         Ok(BackupInfo {
             identity,
             incarnation,
@@ -60,6 +76,14 @@ impl<L> Replica<L> {
             kept,
             temporary,
         })
+    }
+}
+
+impl VerifiedBackup {
+    /// Returns `true` if a `WithKeys` has used the store. It is public for `nodeseal-raft`.
+    #[doc(hidden)]
+    pub fn has_application(&mut self) -> Result<bool> {
+        Ok(self.meta(STORE_ID)?.is_some())
     }
 }
 
@@ -84,7 +108,7 @@ impl Cluster {
         };
         let mut is_old = has_card(&held) || self.lock_record().is_some_and(|it| has_card(it));
         let mut last = after.unwrap_or(0);
-        backup.entries(after, |index, entry| {
+        backup.entries(after, |LogId { index, .. }, entry| {
             last = index;
             if let Some(command) = command(index, entry)? {
                 is_old |=

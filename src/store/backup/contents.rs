@@ -63,6 +63,21 @@ impl<'a> Moment<'a> {
         }
     }
 
+    fn covered(&self) -> LogId {
+        self.snapshot.as_ref().map_or(LogId::START, |it| it.info().at)
+    }
+
+    /// Returns `true` if the snapshot and the entries hold the whole state.
+    pub(super) fn is_whole(&self) -> bool {
+        self.seen.accepted.bits() == 0 && self.seen.state.purged.index <= self.covered().index
+    }
+
+    /// Returns the last entry's id. A snapshot that has just arrived may be ahead of the entries.
+    pub(super) fn end(&self) -> LogId {
+        let (last, covered) = (self.seen.state.last, self.covered());
+        if covered.index > last.index { covered } else { last }
+    }
+
     /// Fails with [`Error::Compacted`] or [`Error::Truncated`] if a change overtakes it.
     pub(super) fn write(self, out: &mut StreamWriter<Positioned>) -> Result<LogId> {
         let Self { store, seen, mut entries, snapshot, pause, .. } = self;

@@ -91,7 +91,7 @@ impl VerifiedBackup {
     pub fn entries(
         &mut self,
         after: Option<u64>,
-        mut each: impl FnMut(u64, &[u8]) -> Result<()>,
+        mut each: impl FnMut(LogId, &[u8]) -> Result<()>,
     ) -> Result<()> {
         let (head, mut input) = self.contents()?;
         if head.accepted != 0 || head.purged.index > after.unwrap_or(0) {
@@ -101,7 +101,7 @@ impl VerifiedBackup {
         }
         while let Some((id, entry)) = input.entry()? {
             if Some(id.index) > after {
-                each(id.index, entry)?;
+                each(id, entry)?;
             }
         }
         Ok(())

@@ -199,13 +199,17 @@ fn unopened(
 
 /// Authenticates all of a backup of another program's store.
 fn verify_store(command: &args::Restore, backup: StoreBackup) -> Result<ExitCode> {
-    let info = backup.info().clone();
+    let mut info = backup.info().clone();
     let unopened = unopened(&info.identity, info.time, backup.keys());
-    match key_file(command, backup.keys()) {
+    let mut verified = match key_file(command, backup.keys()) {
         Some(file) => backup.unlock(stdio::key(file)?.credential()?),
         None => backup.read_unlocked(),
     }
     .map_err(unopened)?;
+    // Any program may have written the entries, so they need not have a term.
+    if let Ok(Some((term, index))) = nodeseal_raft::last_entry(&mut verified) {
+        (info.term, info.index) = (Some(term), index);
+    }
     print_store(&info).inspect(|_| tell!("the backup is intact"))
 }
 
@@ -219,11 +223,12 @@ fn describe(file: &Path) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn print_store(info: &StoreBackupInfo) -> Result<ExitCode> {
-    let StoreBackupInfo { identity, name, store, index, time, .. } = info;
+pub(crate) fn print_store(info: &StoreBackupInfo) -> Result<ExitCode> {
+    let StoreBackupInfo { identity, name, store, index, term, time, .. } = info;
+    let term = term.map_or_else(String::new, |term| format!("term         {term}\n"));
     let (cluster, node) = (identity.cluster(), identity.node());
     let text = format!(
-        "cluster      {cluster}\nnode         {node}\nname         {name}\nindex        {index}\n\
+        "cluster      {cluster}\nnode         {node}\nname         {name}\n{term}index        {index}\n\
          time         {time}\nstore        {store}\n"
     );
     stdio::write_out(text.as_bytes())?;

@@ -111,6 +111,8 @@ fn every_command_of_the_help_is_among_them() {
             all.extend(nested.into_iter().map(|name| format!("{command} {name}")));
         }
     }
+    // It refuses an embedded store, and writes only through `Store::backup`, whose faults the library tests.
+    all.remove("store backup");
     assert_eq!(tried, all);
 }
 

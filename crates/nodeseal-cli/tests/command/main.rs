@@ -18,6 +18,7 @@ mod release;
 mod renewal;
 mod slips;
 mod support;
+mod survivor;
 mod swarm;
 mod upgrade;
 

@@ -10,6 +10,8 @@ mod health;
 mod incident;
 #[path = "../../../../tests/adapters/restore.rs"]
 mod restore;
+#[path = "../../../../tests/adapters/survivor.rs"]
+mod survivor;
 #[path = "../../../../tests/adapters/types.rs"]
 mod types;
 

@@ -4,11 +4,12 @@ use core::mem;
 use std::io::{self, Read};
 
 use nodeseal::cluster::{Cluster, Command, Replica};
+use nodeseal::secret::SecretBytes;
 use nodeseal::store::{Change, Snapshot, SnapshotWriter, VerifiedBackup};
 use nodeseal::{Error, LockRecord, Misuse, Protector, Store, UnlockKey};
 
 use super::both_parts::{cluster_part, save};
-use super::{Application, with_keys};
+use super::{Application, ClusterCommand, with_keys};
 use crate::format::{
     Encoding, Entry, HardState, LeaderId, LogId, Membership, Payload, SnapshotMeta, TypeCheck,
     Vote, parts,
@@ -127,6 +128,50 @@ pub fn restore_with<N: NodeId, M: Data, A: Application>(
     Ok((store, application))
 }
 
+/// Returns the state for [`restore`] from the [backup of a survivor](crate::backup_alone) that has run a
+/// [`Machine`](super::Machine). Every entry of its log is applied. `new_key` is as for [`restore_with`].
+///
+/// # Errors
+///
+/// Fails like [`restore_with`] before it calls `create`, and with [`Misuse::State`] for the backup of a
+/// [`WithKeys`](super::WithKeys).
+///
+/// # Examples
+///
+/// ```
+/// # use nodeseal::{UnlockKey, store::StoreBackup};
+/// # fn read(old_key: UnlockKey, new_key: UnlockKey) -> nodeseal::Result<()> {
+/// let backup = StoreBackup::open("m1.rescue")?.unlock(&old_key)?;
+/// let state = nodeseal_raft::machine::state_in::<u64, ()>(backup, Some(&new_key))?;
+/// # Ok(()) }
+/// ```
+pub fn state_in<N: NodeId, M: Data>(
+    mut backup: VerifiedBackup,
+    new_key: Option<&UnlockKey>,
+) -> Result<Cluster, Error> {
+    if backup.has_application()? {
+        let why = "the backup has an application's state: restore it with `restore_with`";
+        return Err(Misuse::State(why).into());
+    }
+    let (mut after, mut state) = (None, Cluster::default());
+    if let Some((at, mut from)) = snapshot_in(&mut backup)? {
+        let mut encoded = SecretBytes::new();
+        encoded.resize(usize::try_from(from.limit()).map_err(stream)?);
+        from.read_exact(encoded.expose_mut()).map_err(Error::Stream)?;
+        (after, state) = (Some(at), Cluster::decode(encoded.expose())?);
+    }
+    let check = TypeCheck::unless(backup.ignores_changed_types());
+    let command = |index, entry: &[u8]| {
+        decode(command_in::<N, M, ClusterCommand>(index, entry, check)?.as_ref())
+    };
+    state.replay_backup(&mut backup, after, command, new_key)
+}
+
+fn decode(command: Option<&ClusterCommand>) -> Result<Option<Command>, Error> {
+    let encoded = command.map(ClusterCommand::encoded).filter(|bytes| !bytes.is_empty());
+    encoded.map(Command::decode).transpose()
+}
+
 fn read_cluster<N: NodeId, M: Data, A: Application>(
     backup: &mut VerifiedBackup,
     new_key: Option<&UnlockKey>,
@@ -138,9 +183,8 @@ fn read_cluster<N: NodeId, M: Data, A: Application>(
     let state = encoded.map(|encoded| Cluster::decode(encoded.expose())).transpose()?;
     let check = TypeCheck::unless(backup.ignores_changed_types());
     let command = |index, entry: &[u8]| {
-        let command = command_in::<N, M, A>(index, entry, check)?;
-        let encoded = command.as_ref().and_then(A::cluster_command).map(|it| it.encoded());
-        encoded.filter(|bytes| !bytes.is_empty()).map(Command::decode).transpose()
+        let command = command_in::<N, M, A::Command>(index, entry, check)?;
+        decode(command.as_ref().and_then(A::cluster_command))
     };
     state.unwrap_or_default().replay_backup(backup, after, command, new_key)
 }
@@ -158,8 +202,8 @@ fn fill<N: NodeId, M: Data, A: Application>(
         after = Some(at);
     }
     let check = TypeCheck::unless(backup.ignores_changed_types());
-    backup.entries(after, |index, entry| {
-        let own = command_in::<N, M, A>(index, entry, check)?
+    backup.entries(after, |nodeseal::seal::LogId { index, .. }, entry| {
+        let own = command_in::<N, M, A::Command>(index, entry, check)?
             .filter(|it| A::cluster_command(it).is_none());
         batch.extend(own.map(|command| (index, command)));
         bytes += entry.len();
@@ -173,17 +217,17 @@ fn fill<N: NodeId, M: Data, A: Application>(
 }
 
 /// Returns the index of the backup's snapshot, and what the state machine wrote to it.
-fn snapshot_in(backup: &mut VerifiedBackup) -> Result<Option<(u64, impl Read)>, Error> {
+fn snapshot_in(backup: &mut VerifiedBackup) -> Result<Option<(u64, io::Take<impl Read>)>, Error> {
     let Some((at, header, from)) = backup.snapshot()? else { return Ok(None) };
     Ok(Some((at.index, from.take(snapshot::state_len(&header)?))))
 }
 
-fn command_in<N: NodeId, M: Data, A: Application>(
+fn command_in<N: NodeId, M: Data, D: Data>(
     index: u64,
     entry: &[u8],
     check: TypeCheck,
-) -> Result<Option<A::Command>, Error> {
-    let payload = Entry::<N, M, A::Command>::read(index, entry, check)?.payload;
+) -> Result<Option<D>, Error> {
+    let payload = Entry::<N, M, D>::read(index, entry, check)?.payload;
     Ok(if let Payload::Normal(command) = payload { Some(command) } else { None })
 }
 

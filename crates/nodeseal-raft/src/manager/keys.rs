@@ -4,9 +4,11 @@ use std::io;
 use std::path::PathBuf;
 
 use nodeseal::cluster::{BackupInfo, Duty, KeyIntent, KeyRefusal, KeyStep, Refusal, Unopened};
+use nodeseal::store::StoreBackupInfo;
 
 use super::{Again, Consensus, Manager, ManagerError, Members, OVERTAKEN};
 use crate::io_error;
+use crate::survivor::with_term;
 
 /// The number of times in a row that the maintenance may leave a key change where it was.
 const UPKEEPS: usize = 8;
@@ -123,18 +125,47 @@ impl<E: Consensus> Manager<E> {
     ///
     /// It has none of the keyring's attachments.
     ///
-    /// It needs a running majority. Without one, an adapter's `manager.run(move |replica| replica.backup(path))`
-    /// saves what this node has, which may lack the latest writes.
+    /// It needs a running majority, so that a timer on a node that is cut off saves no old state. If the majority is
+    /// lost, call [`Manager::backup_alone`].
     ///
     /// # Errors
     ///
-    /// Fails like [`Manager::propose`], and with [`ManagerError::Failed`] around the error of
+    /// Fails with [`ManagerError::Failed`]: of the kind `TimedOut` without a majority, or around the error of
     /// [`Replica::backup`](nodeseal::cluster::Replica::backup), which refuses to replace a newer backup or another kind
     /// of file.
     pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<BackupInfo, ManagerError> {
         let path = path.into();
-        self.in_time(self.sync()).await?;
+        self.in_time(self.sync()).await.map_err(without_majority)?;
         Ok(self.replica.run(move |replica| replica.backup(path)).await?.map_err(io_error)?)
+    }
+
+    /// Writes a backup of this node's whole log, without a majority and without attachments. It is for a cluster that
+    /// has lost its majority for good. [`backup_alone`](crate::backup_alone) says how to choose among survivors, and
+    /// how to restore.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`ManagerError::Failed`] around the error of that function, or if the key file cannot follow the
+    /// cluster's lock record. Then stop the node, and call that function.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal_raft::manager::{Consensus, Manager, ManagerError};
+    /// # async fn rescue(manager: &Manager<impl Consensus>) -> Result<(), ManagerError> {
+    /// let info = manager.backup_alone("m1.rescue").await?;
+    /// println!("term {:?}, index {}", info.term, info.index);
+    /// # Ok(()) }
+    /// ```
+    pub async fn backup_alone(
+        &self,
+        path: impl Into<PathBuf>,
+    ) -> Result<StoreBackupInfo, ManagerError> {
+        let (path, store) = (path.into(), self.replica.store().clone());
+        let written = self
+            .replica
+            .run(move |replica| with_term(&store, || replica.back_up_member(&store, &path)));
+        Ok(written.await?.map_err(io_error)?)
     }
 
     /// Calls [`Manager::backup`], which saves no attachments either.
@@ -156,4 +187,14 @@ fn not_refused(error: ManagerError) -> ManagerError {
         ManagerError::Refused(refusal) => io::Error::other(refusal).into(),
         error => error,
     }
+}
+
+/// Names the way out in the error of a backup's sync.
+fn without_majority(error: ManagerError) -> io::Error {
+    let (kind, why) = match error {
+        ManagerError::Failed(error) => (error.kind(), error.to_string()),
+        _ => (io::ErrorKind::TimedOut, "no majority has answered in time".to_owned()),
+    };
+    let advice = "if the majority is lost for good, use `backup_alone` or `nodeseal store backup`";
+    io::Error::new(kind, format!("no backup was written: {why}; {advice}"))
 }

@@ -176,6 +176,27 @@ fn a_restore_has_every_write_from_before_the_backup_and_refuses_the_old_nodes() 
     cluster.verify();
 }
 
+#[test]
+fn one_survivor_of_three_has_every_write() {
+    let mut cluster = Cluster::of(3);
+    cluster.await_writes();
+    let [leader, one, other] = cluster.by_role();
+    // Then each acknowledged write is on the survivor.
+    cluster.kill(other);
+    cluster.await_writes();
+    cluster.kill(leader);
+    cluster.assert_fails("backup --alone machines/rescue", b"", "--nodes");
+    let said = cluster.repeat(&format!("backup --alone machines/rescue {}", cluster.only(one)));
+    assert!(said.contains("term ") && said.contains("index "), "{said}");
+    cluster.kill(one);
+    let key = cluster.new_key();
+    cluster.create(4, &format!("restore {} machines/rescue key.0 {key}", cluster.front(4)));
+    *cluster.client.members.lock().unwrap() = vec![4];
+    cluster.start(4);
+    cluster.await_writes();
+    cluster.verify();
+}
+
 /// `tests/data/a522161b/README.md` describes the fixture.
 #[test]
 fn a_backup_of_0_1_5_restores_its_snapshot_and_its_log() {

@@ -1,10 +1,11 @@
-//! The command with swtpm, SoftHSM and the KMS provider's test plugin.
+//! The command with swtpm, SoftHSM, Vault and the KMS provider's test plugin.
 #![allow(clippy::unwrap_used, reason = "a test that cannot set itself up fails")]
 
 mod kms;
 mod pkcs11;
 mod release;
 mod tpm;
+mod transit;
 
 use std::fs::{self, File};
 use std::io::Write;

@@ -58,7 +58,7 @@ fn entries_are_replayed_only_without_a_gap() {
     let mut backup = open(&disk).unwrap().read_unlocked().unwrap();
     let replayed = [1, 2, 4].map(|after| {
         let mut found = Vec::new();
-        let each = |index, _: &[u8]| {
+        let each = |LogId { index, .. }, _: &[u8]| {
             found.push(index);
             Ok(())
         };

@@ -82,9 +82,11 @@ fn a_backup_is_of_one_moment_during_the_call() {
             let before = done.load(SeqCst);
             // The attempt of last resort is otherwise rare.
             let made = if round % 3 == 0 {
-                store.write_backup(Path::new(PATH), Default::default(), true, |_| {
-                    Ok(Previous::Replaced)
-                })
+                store
+                    .write_backup(Path::new(PATH), Default::default(), true, |_| {
+                        Ok(Previous::Replaced)
+                    })
+                    .map(|(info, _)| info)
             } else {
                 store.backup(PATH)
             };

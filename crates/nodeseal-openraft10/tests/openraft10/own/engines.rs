@@ -251,7 +251,7 @@ macro_rules! engine {
             }
 
             fn back_up_alone(&self) {
-                wait(self.run(|replica| replica.backup(BACKUP))).unwrap().unwrap();
+                assert!(wait(self.backup_alone(BACKUP)).unwrap().term.is_some());
             }
         }
     };

@@ -84,7 +84,11 @@ fn a_node_without_a_majority_backs_up_its_rows() {
         group.stop(1);
         assert!(group.engine.node(2).back_up().is_err(), "no leader can confirm the state");
         group.engine.node(2).back_up_alone();
-        let backup = open(&group.disks[&2].after_kill(), &group.keys[0]);
+        let backup = || open(&group.disks[&2].after_kill(), &group.keys[0]);
+        let as_machine =
+            nodeseal_raft::machine::state_in::<u64, openraft::BasicNode>(backup(), None);
+        assert!(matches!(as_machine, Err(Error::Misuse(Misuse::State(_)))));
+        let backup = backup();
         restore(&mut group, backup);
     });
 }
