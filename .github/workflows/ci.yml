@@ -32,6 +32,9 @@ jobs:
     steps:
       - uses: actions/checkout@v6
       - run: git config --global safe.directory "$PWD" && rustup component add clippy rustfmt
+      # For Vault.
+      - if: contains(matrix.stages, 'providers')
+        uses: mamba-org/setup-micromamba@v2
       - run: FUZZ_SEED=${{ github.run_number }} .ci/run ${{ matrix.stages }}
 
   full:

@@ -55,7 +55,7 @@ pub(crate) enum Command {
     /// Rotates the unlock key of an embedded store.
     #[command(subcommand)]
     UnlockKey(cluster::UnlockKey),
-    /// Manages other ways to open an embedded store: a passphrase, a TPM, a PKCS#11 token or a KMS.
+    /// Manages other ways to open an embedded store: a passphrase, a TPM, a PKCS#11 token, Vault or a KMS.
     #[command(subcommand)]
     UnlockMethod(cluster::UnlockMethod),
     /// Locks an embedded store with a new unlock key.

@@ -1,6 +1,6 @@
 //! An in-process stand-in for a key service. It protects nothing, and forgets its secrets when the process ends.
 //!
-//! A real node takes its `Provider` from `nodeseal-kms`, `nodeseal-pkcs11` or `nodeseal-tpm`.
+//! A real node takes its `Provider` from `nodeseal-transit`, `nodeseal-kms`, `nodeseal-pkcs11` or `nodeseal-tpm`.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -4,6 +4,7 @@
 mod directory;
 mod python;
 pub mod release;
+mod vault;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use nodeseal::{Identity, Keyring, LockPolicy, Opened, Protector, UnlockKey};
 
 pub use directory::Directory;
 pub use python::python;
+pub use vault::Vault;
 
 /// The name under which the provider is enrolled.
 const NAME: &str = "it";

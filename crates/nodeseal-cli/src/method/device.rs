@@ -48,6 +48,8 @@ pub enum Device {
     Pkcs11(Pkcs11Token),
     /// A Kubernetes KMS v2 plugin.
     Kms(KmsPlugin),
+    /// A key of the Transit engine of Vault or OpenBao.
+    Transit(Box<TransitKey>),
 }
 
 /// The settings for a TPM.
@@ -96,12 +98,54 @@ pub struct KmsPlugin {
     pub key_ids: Vec<String>,
 }
 
+/// The settings for Vault or OpenBao.
+#[derive(Debug, Clone, clap::Args, Serialize, Deserialize)]
+#[command(group = clap::ArgGroup::new("login").required(true).args(["token_file", "role_id", "kubernetes_role"]))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct TransitKey {
+    /// The server's address, such as `https://vault:8200`.
+    #[arg(long, value_name = "URL")]
+    pub address: String,
+    /// The name of the Transit key.
+    #[arg(long, value_name = "NAME")]
+    pub key: String,
+    /// The path at which the Transit engine is mounted.
+    #[arg(long, value_name = "PATH", default_value = "transit")]
+    pub mount: String,
+    /// The namespace of the engine and the login.
+    #[arg(long, value_name = "PATH")]
+    pub namespace: Option<String>,
+    /// The PEM file of a private CA, which is trusted in place of the system's.
+    #[arg(long, value_name = "FILE")]
+    pub ca_file: Option<PathBuf>,
+    /// Logs in with the token in this file. It is read each time that the store is opened.
+    #[arg(long, value_name = "FILE")]
+    pub token_file: Option<PathBuf>,
+    /// Logs in with AppRole, under this role ID.
+    #[arg(long, value_name = "ID", requires = "secret_id_file")]
+    pub role_id: Option<String>,
+    /// The file that holds the AppRole's secret ID.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["token_file", "kubernetes_role"])]
+    pub secret_id_file: Option<PathBuf>,
+    /// Logs in with the pod's Kubernetes service account, under this role.
+    #[arg(long, value_name = "ROLE")]
+    pub kubernetes_role: Option<String>,
+    /// The file that holds the service account's token, if it is not in the usual place.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["token_file", "role_id"])]
+    pub jwt_file: Option<PathBuf>,
+    /// The path at which the login method is mounted, if it is not `approle` or `kubernetes`.
+    #[arg(long, value_name = "PATH", conflicts_with = "token_file")]
+    pub login_mount: Option<String>,
+}
+
 impl Device {
     pub(crate) const fn kind(&self) -> &'static str {
         match self {
             Self::Tpm(_) => "tpm",
             Self::Pkcs11(_) => "pkcs11",
             Self::Kms(_) => "kms",
+            Self::Transit(_) => "transit",
         }
     }
 
@@ -120,6 +164,10 @@ impl Device {
                 }
                 is_path.then_some(&mut plugin.socket).into_iter().collect()
             }
+            Self::Transit(key) => {
+                let TransitKey { ca_file, token_file, secret_id_file, jwt_file, .. } = &mut **key;
+                [ca_file, token_file, secret_id_file, jwt_file].into_iter().flatten().collect()
+            }
         };
         for path in paths {
             *path = std::path::absolute(&*path)?;
@@ -137,6 +185,9 @@ impl fmt::Display for Device {
             }
             Self::Kms(KmsPlugin { socket, key_ids }) => {
                 write!(f, "keys {key_ids:?} at {}", socket.display())
+            }
+            Self::Transit(it) => {
+                write!(f, "key {:?} in {:?} at {:?}", it.key, it.mount, it.address)
             }
         }
     }

@@ -6,7 +6,7 @@ use clap::Subcommand;
 use nodeseal::id::NodeId;
 
 use super::{Data, List};
-use crate::method::device::{KmsPlugin, Pkcs11Token, TpmChip};
+use crate::method::device::{KmsPlugin, Pkcs11Token, TpmChip, TransitKey};
 use crate::method::{PASSPHRASE, PEERS};
 
 #[derive(Subcommand)]
@@ -83,6 +83,13 @@ pub(crate) enum NewMethod {
     Kms {
         #[command(flatten)]
         plugin: KmsPlugin,
+        #[command(flatten)]
+        new: NewDevice,
+    },
+    /// Adds a key of the Transit engine of Vault or OpenBao. Needs the build with hardware providers.
+    Transit {
+        #[command(flatten)]
+        key: Box<TransitKey>,
         #[command(flatten)]
         new: NewDevice,
     },

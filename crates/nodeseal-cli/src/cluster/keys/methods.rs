@@ -38,6 +38,15 @@ pub(in crate::cluster) fn run(command: UnlockMethod) -> Result<ExitCode> {
         UnlockMethod::Add(NewMethod::Kms { plugin, new }) => {
             add_device(Device::Kms(plugin), &new, false, false)
         }
+        // Before the audit file gets it.
+        UnlockMethod::Add(NewMethod::Transit { key, .. })
+            if key.address.contains(['@', '?', '#']) =>
+        {
+            Err(Failure::Usage("--address must have neither a user nor a query".to_owned()))
+        }
+        UnlockMethod::Add(NewMethod::Transit { key, new }) => {
+            add_device(Device::Transit(key), &new, false, false)
+        }
         UnlockMethod::Ls { list, data } => show(&list, &data),
         UnlockMethod::Test { names, retry_pin, data } => test(names, retry_pin, &data),
         UnlockMethod::Rm { name, data } => {

@@ -1,0 +1,238 @@
+//! A nodeseal provider for the Transit engine of Vault and OpenBao.
+//!
+#![doc = include_str!("../README.md")]
+
+mod files;
+mod login;
+mod server;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use base64ct::{Base64, Encoding};
+use nodeseal::keyring::{Provider, WayError};
+use nodeseal::secret::SecretKey;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use zeroize::Zeroizing;
+
+pub use login::Login;
+use server::{Failure, Server, Settings, checked};
+
+/// The types of key that authenticate associated data.
+const AEADS: [&str; 4] =
+    ["aes128-gcm96", "aes256-gcm96", "chacha20-poly1305", "xchacha20-poly1305"];
+
+/// A provider that protects slot secrets with a key of the Transit engine.
+///
+/// The slot's context, which names the cluster, the node and the slot, is the associated data. The blob is the server's
+/// ciphertext. Each call reads the provider's files and logs in, so nothing has to be renewed. It revokes the token of
+/// that login.
+///
+/// A call fails with [`WayError::Gone`] if the server is unreachable, sealed, overloaded or redirects, or if a file is
+/// missing. It fails with [`WayError::Refused`] if the server denies it, if its certificate is not trusted, or if a
+/// setting or a file is malformed. A file has at most 1 MiB, and so has an answer.
+///
+/// # Examples
+///
+/// ```
+/// use nodeseal_transit::{Login, TransitProvider};
+///
+/// let provider = TransitProvider::new("https://vault:8200", "nodeseal", Login::token_file("/run/vault/token"))
+///     .ca_file("/etc/vault/ca.pem")
+///     .namespace("team-a")
+///     .mount("keys/transit");
+/// ```
+#[derive(Clone)]
+pub struct TransitProvider {
+    server: Settings,
+    login: Login,
+    login_mount: Option<String>,
+    mount: String,
+    key: String,
+}
+
+#[derive(Deserialize)]
+struct Answer<T> {
+    data: T,
+}
+
+#[derive(Deserialize)]
+struct Key {
+    #[serde(rename = "type")]
+    kind: String,
+    latest_version: u64,
+}
+
+#[derive(Deserialize)]
+struct Encrypted {
+    ciphertext: String,
+}
+
+#[derive(Deserialize)]
+struct Decrypted {
+    plaintext: Zeroizing<String>,
+}
+
+/// One login, for the requests of one call.
+struct Session<'a> {
+    provider: &'a TransitProvider,
+    server: Server,
+    token: Zeroizing<String>,
+}
+
+impl TransitProvider {
+    /// Returns a provider for the Transit key `key` of the server at `address`, such as `https://vault:8200`. Plain
+    /// `http` is accepted only for a loopback address, as that of a local agent. No proxy is used. The first call
+    /// reports a malformed setting.
+    ///
+    /// [The type](TransitProvider#examples) has an example of this and the other settings.
+    #[must_use]
+    pub fn new(address: &str, key: &str, login: Login) -> Self {
+        let (address, timeout) = (address.to_owned(), Duration::from_secs(10));
+        let server = Settings { address, ca_file: None, namespace: None, timeout };
+        Self { server, login, login_mount: None, mount: "transit".to_owned(), key: key.to_owned() }
+    }
+
+    /// Trusts the certificates in this PEM file, in place of the system's.
+    #[must_use]
+    pub fn ca_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.server.ca_file = Some(path.into());
+        self
+    }
+
+    /// Sets the namespace of the engine and the login.
+    #[must_use]
+    pub fn namespace(mut self, namespace: &str) -> Self {
+        self.server.namespace = Some(namespace.to_owned());
+        self
+    }
+
+    /// Sets the path at which the Transit engine is mounted. The default is `transit`.
+    #[must_use]
+    pub fn mount(mut self, path: &str) -> Self {
+        path.clone_into(&mut self.mount);
+        self
+    }
+
+    /// Sets the path under `auth/` at which the login method is mounted. The default is `approle` or `kubernetes`.
+    #[must_use]
+    pub fn login_mount(mut self, path: &str) -> Self {
+        self.login_mount = Some(path.to_owned());
+        self
+    }
+
+    /// Sets the time limit of each request. The default is 10 seconds.
+    #[must_use]
+    pub const fn timeout(mut self, time: Duration) -> Self {
+        self.server.timeout = time;
+        self
+    }
+
+    fn log_in(&self) -> Result<Session<'_>, WayError> {
+        // Before a secret ID is used up.
+        self.path("keys")?;
+        let server = Server::new(&self.server)?;
+        let token = self.login.token(&server, self.login_mount.as_deref())?;
+        Ok(Session { provider: self, server, token })
+    }
+
+    fn path(&self, action: &str) -> Result<String, WayError> {
+        if self.key.contains('/') {
+            return Err(refused("the key's name has a slash: set the mount apart from it"));
+        }
+        Ok(format!("{}/{action}/{}", checked("mount", &self.mount)?, checked("key", &self.key)?))
+    }
+}
+
+impl Drop for Session<'_> {
+    /// Otherwise each call would leave a token that is valid for a month, by default.
+    fn drop(&mut self) {
+        if self.provider.login.issues_tokens() {
+            self.server.revoke(&self.token);
+        }
+    }
+}
+
+impl Session<'_> {
+    fn call<T: DeserializeOwned>(&self, action: &str, fields: &[[&str; 2]]) -> Result<T, Failure> {
+        let path = self.provider.path(action)?;
+        self.server.call(&path, Some(&self.token), fields).map(|Answer { data }| data)
+    }
+
+    fn key(&self) -> Result<Key, WayError> {
+        match self.call("keys", &[]) {
+            Err(Failure { status: Some(404), .. }) => Err(refused(&format!(
+                "the server has no {}: create that key, or correct its name, mount or namespace",
+                self.provider.path("keys")?
+            ))),
+            key => Ok(key?),
+        }
+    }
+
+    fn decrypt(&self, context: &[u8], ciphertext: &str) -> Result<Decrypted, Failure> {
+        let context = Base64::encode_string(context);
+        self.call("decrypt", &[["ciphertext", ciphertext], ["associated_data", &context]])
+    }
+}
+
+impl Provider for TransitProvider {
+    /// Refuses a key that is missing or takes no associated data, and proves that another context does not decrypt.
+    fn wrap(&self, context: &[u8], secret: &SecretKey) -> Result<Vec<u8>, WayError> {
+        let session = self.log_in()?;
+        // First, because a policy that grants `create` would make a missing key.
+        let Key { kind, .. } = session.key()?;
+        if !AEADS.contains(&&*kind) {
+            return Err(refused(&format!(
+                "a key of the type {kind:?} takes no associated data: use aes256-gcm96"
+            )));
+        }
+        let plaintext = Zeroizing::new(Base64::encode_string(secret.expose()));
+        let fields =
+            [["plaintext", &plaintext], ["associated_data", &Base64::encode_string(context)]];
+        let Encrypted { ciphertext } = session.call("encrypt", &fields)?;
+        match session.decrypt(&[context, b"?"].concat(), &ciphertext) {
+            Err(Failure { status: Some(400), .. }) => Ok(ciphertext.into_bytes()),
+            Err(failure) => Err(failure.into()),
+            Ok(_) => Err(refused("the server ignores associated data: upgrade it")),
+        }
+    }
+
+    fn unwrap(&self, context: &[u8], blob: &[u8]) -> Result<SecretKey, WayError> {
+        let ciphertext = str::from_utf8(blob).ok().filter(|_| version(blob).is_some());
+        let ciphertext = ciphertext.ok_or(WayError::Wrong)?;
+        let Decrypted { plaintext } = self.log_in()?.decrypt(context, ciphertext)?;
+        let mut is_whole = false;
+        let secret = SecretKey::init(|bytes| {
+            let len = bytes.len();
+            is_whole = Base64::decode(&*plaintext, bytes).is_ok_and(|it| it.len() == len);
+        });
+        is_whole.then_some(secret).ok_or(WayError::Wrong)
+    }
+
+    /// Returns `true` if the key has a later version. Returns `false` if the server does not say.
+    fn is_stale(&self, blob: &[u8]) -> bool {
+        let latest = || self.log_in()?.key().map(|key| key.latest_version);
+        version(blob).is_some_and(|version| latest().is_ok_and(|latest| version < latest))
+    }
+}
+
+impl std::fmt::Debug for TransitProvider {
+    /// Leaves out the address, which may wrongly hold a password.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { mount, key, .. } = self;
+        f.debug_struct("TransitProvider")
+            .field("mount", mount)
+            .field("key", key)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Returns the key's version in a ciphertext, which begins with `vault:v1:`.
+fn version(blob: &[u8]) -> Option<u64> {
+    str::from_utf8(blob).ok()?.strip_prefix("vault:v")?.split_once(':')?.0.parse().ok()
+}
+
+fn refused(why: &str) -> WayError {
+    WayError::Refused(why.to_owned())
+}

@@ -1,0 +1,177 @@
+//! A real Vault, set up as the README says.
+
+use std::sync::Arc;
+use std::sync::mpsc::channel;
+use std::time::Duration;
+
+use base64ct::{Base64UrlUnpadded, Encoding};
+use nodeseal::key::Rekey;
+use nodeseal::keyring::{Exposed, Way};
+use nodeseal::{Alert, Identity, LockRecord, NodeDir, Protector, UnlockKey};
+use nodeseal_provider_testing::Vault;
+
+use super::*;
+
+fn with(vault: &Vault, key: &str, login: Login) -> TransitProvider {
+    TransitProvider::new(Vault::ADDRESS, key, login).ca_file(vault.ca())
+}
+
+fn app_role(vault: &Vault) -> TransitProvider {
+    with(vault, "nodeseal", Login::app_role(&vault.read("role-id"), vault.path("secret-id")))
+}
+
+#[test]
+#[ignore = "needs vault, unshare and ip"]
+fn a_blob_opens_only_in_its_context_over_trusted_tls_and_under_the_policy() {
+    Vault::with(|vault| {
+        let provider = app_role(vault);
+        let blob = provider.wrap(CONTEXT, &secret()).unwrap();
+        assert!(opens(&provider, &blob) && !provider.is_stale(&blob));
+        assert!(is_refused(provider.unwrap(b"prod m2", &blob)));
+        // Vault's own client reads it, with the context in base64.
+        let blob_text = str::from_utf8(&blob).unwrap();
+        let read =
+            "vault write -field=plaintext transit/decrypt/nodeseal associated_data=cHJvZCBtMQ==";
+        assert_eq!(
+            vault.run(&format!("{read} ciphertext={blob_text} | base64 -d")),
+            "\x07".repeat(32)
+        );
+
+        let login = Login::app_role(&vault.read("role-id"), vault.path("secret-id"));
+        assert!(is_refused(
+            TransitProvider::new(Vault::ADDRESS, "nodeseal", login).unwrap(CONTEXT, &blob)
+        ));
+        write(
+            &vault.path("saved.pem"),
+            format!("\u{feff}{}", vault.read("vault-ca.pem").replace('\n', "\r\n")),
+        );
+        assert!(opens(&provider.clone().ca_file(vault.path("saved.pem")), &blob));
+
+        assert_eq!(
+            vault.run("vault list auth/token/accessors | tail -n +3 | wc -l").trim(),
+            "1",
+            "only root's"
+        );
+        let secret_id = vault.read("secret-id");
+        write(&vault.path("secret-id"), "another");
+        assert!((0..7).all(|_| is_refused(provider.unwrap(CONTEXT, &blob))));
+        write(&vault.path("secret-id"), secret_id);
+        assert!(opens(&provider, &blob), "the role is locked out");
+
+        vault.run("vault policy read nodeseal | grep -v decrypt | vault policy write nodeseal -");
+        assert!(
+            is_refused(provider.unwrap(CONTEXT, &blob))
+                && is_refused(provider.wrap(CONTEXT, &secret()))
+        );
+    });
+}
+
+#[test]
+#[ignore = "needs vault, unshare and ip"]
+fn enrollment_takes_only_a_key_that_exists_and_binds_the_context() {
+    Vault::with(|vault| {
+        vault.run(
+            "echo root >token; vault write transit/keys/rsa type=rsa-2048; vault write transit/keys/derived derived=true
+             vault secrets enable -path=a/b transit; vault write a/b/keys/chacha type=chacha20-poly1305",
+        );
+        let of = |key| with(vault, key, Login::token_file(vault.path("token")));
+        for key in ["missing", "rsa", "derived"] {
+            assert!(is_refused(of(key).wrap(CONTEXT, &secret())), "{key}");
+        }
+        assert!(!vault.run("vault list transit/keys").contains("missing"));
+        let mounted = of("chacha").mount("a/b");
+        assert!(opens(&mounted, &mounted.wrap(CONTEXT, &secret()).unwrap()));
+    });
+}
+
+#[test]
+#[ignore = "needs vault, unshare and ip"]
+fn an_expired_token_is_refused_until_its_file_has_a_new_one() {
+    Vault::with(|vault| {
+        let blob = app_role(vault).wrap(CONTEXT, &secret()).unwrap();
+        let provider = with(vault, "nodeseal", Login::token_file(vault.path("token")));
+        assert!(is_gone(provider.unwrap(CONTEXT, &blob)));
+        vault.run("vault token create -policy=nodeseal -ttl=1s -field=token >token; sleep 3");
+        assert!(is_refused(provider.unwrap(CONTEXT, &blob)));
+        vault.run("vault token create -policy=nodeseal -field=token >token");
+        assert!(opens(&provider, &blob));
+    });
+}
+
+#[test]
+#[ignore = "needs vault, unshare and ip"]
+fn a_service_account_logs_in() {
+    Vault::with(|vault| {
+        let (kubernetes, reviews) = mock::serve(|_| {
+            let user = r#"{"username":"system:serviceaccount:prod:node","uid":"1"}"#;
+            (
+                "200 OK".into(),
+                format!(
+                    r#"{{"status":{{"authenticated":true,"user":{user},"audiences":["vault"]}}}}"#
+                ),
+            )
+        });
+        vault.run(&format!(
+            "vault auth enable kubernetes
+             vault write auth/kubernetes/config kubernetes_host={kubernetes} disable_local_ca_jwt=true
+             vault write auth/kubernetes/role/node bound_service_account_names=node audience=vault \\
+               bound_service_account_namespaces=prod token_policies=nodeseal"
+        ));
+        let account =
+            r#""kubernetes.io":{"namespace":"prod","serviceaccount":{"name":"node","uid":"1"}}"#;
+        let claims = format!(
+            r#"{{"aud":["vault"],"iat":1,"nbf":1,"exp":9999999999,"sub":"system:serviceaccount:prod:node",{account}}}"#
+        );
+        let parts = [r#"{"alg":"RS256"}"#, &claims, "signature"];
+        let jwt = parts.map(|it| Base64UrlUnpadded::encode_string(it.as_bytes())).join(".");
+        write(&vault.path("jwt"), &jwt);
+        let of = |role| with(vault, "nodeseal", Login::kubernetes_from(role, vault.path("jwt")));
+        let blob = of("node").wrap(CONTEXT, &secret()).unwrap();
+        assert!(opens(&of("node"), &blob) && reviews.recv().unwrap().contains(&jwt));
+        assert!(is_refused(of("other").unwrap(CONTEXT, &blob)));
+    });
+}
+
+#[test]
+#[ignore = "needs vault, unshare and ip"]
+fn a_node_outlasts_a_sealed_server_a_rotation_and_a_leak() {
+    Vault::with(|vault| {
+        let ((sender, alerts), provider) = (channel(), Arc::new(app_role(vault)));
+        let me = Identity::new("prod", "m1").unwrap();
+        let dir = NodeDir::new(vault.path("node"), me, move |alert| drop(sender.send(alert)));
+        let (dir, key) = (dir.provider("vault", provider.clone()), UnlockKey::generate().unwrap());
+        dir.enroll(dir.create(Protector::unlock_key(&key), &[]).unwrap().keyring(), "vault")
+            .unwrap();
+        let first = provider.wrap(CONTEXT, &secret()).unwrap();
+
+        vault.run("vault operator seal");
+        let keyring = std::thread::scope(|scope| {
+            let waiting = scope.spawn(|| dir.unlock(None, || true).unwrap());
+            let alert = alerts.recv_timeout(Duration::from_secs(60));
+            vault.unseal();
+            assert!(
+                matches!(alert, Ok(Alert::Waiting { error: WayError::Gone(_), .. })),
+                "{alert:?}"
+            );
+            waiting.join().unwrap()
+        });
+
+        let store = dir.open(&keyring).unwrap();
+        vault.run("vault write -f transit/keys/nodeseal/rotate");
+        assert!(provider.is_stale(&first) && opens(&provider, &first));
+        assert!(dir.check(&keyring), "{:?}", Vec::from_iter(alerts.try_iter()));
+        vault.run("vault write transit/keys/nodeseal/config min_decryption_version=2");
+        assert!(is_refused(provider.unwrap(CONTEXT, &first)));
+        drop((store, keyring));
+        let keyring = dir.unlock(None, || false).unwrap();
+
+        let (_store, new) = (dir.open(&keyring).unwrap(), UnlockKey::generate().unwrap());
+        let record = LockRecord::locked(keyring.lock_record().version() + 1, &new);
+        keyring.reconcile_with(&record, Rekey::Leaked).unwrap();
+        let is_exposed = || keyring.status().exposed().contains(&Exposed::Provider("vault".into()));
+        assert!(is_exposed());
+        dir.enroll(&keyring, "vault").unwrap();
+        assert!(!is_exposed());
+        keyring.drill(Way::provider("vault", provider)).unwrap();
+    });
+}
