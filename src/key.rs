@@ -59,7 +59,7 @@ pub(crate) use identity::valid_name;
 pub(crate) use lifecycle::RESERVED_DEKS;
 pub(crate) use lifecycle::{
     DekFacts, EARLIER_DEKS, Effect, KeyEvent, Lifecycle, MAX_DEKS, MAX_PASSPHRASES, MAX_PROVIDERS,
-    Mode, Offer, SlotChange, SlotIds, Successor, Wanted,
+    Mode, Offer, ROW_KEY, SlotChange, SlotIds, Successor, Wanted,
 };
 pub use lifecycle::{Protection, Reason, Reasons, Reconciled, Rekey, RotateDek};
 pub use lock::LockRecord;

@@ -36,6 +36,8 @@ pub(crate) const MAX_PROVIDERS: usize = 4;
 
 /// The attachment in which a converted key file holds the first release's DEKs.
 pub(crate) const EARLIER_DEKS: &str = "nodeseal.earlier-deks";
+/// The start of the names of the attachments that seal an application's rows.
+pub(crate) const ROW_KEY: &str = "nodeseal.row-key.";
 
 /// The protection level of a node's keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -155,6 +157,8 @@ pub(crate) enum KeyEvent<'a> {
     Attached(&'a str),
     /// An attachment was removed.
     Detached(&'a str),
+    /// These attachments stay, but are no longer secret.
+    Published(&'a [String]),
     /// Only enforces the invariants.
     Normalize,
 }
@@ -259,8 +263,10 @@ impl Lifecycle {
         core::iter::once(&self.active).chain(&self.retiring)
     }
 
+    /// Row keys are left out, because they count only where something rebuilds the rows.
     fn any_exposed(&self) -> bool {
-        let mut others = self.attachments.values().chain(self.slots.values());
+        let attachments = self.attachments.iter().filter(|(name, _)| !name.starts_with(ROW_KEY));
+        let mut others = attachments.map(|(_, exposed)| exposed).chain(self.slots.values());
         self.deks().any(|dek| dek.exposed) || others.any(|exposed| *exposed)
     }
 
@@ -324,6 +330,10 @@ impl Lifecycle {
             }
             KeyEvent::Detached(name) => {
                 turn.next.attachments.remove(name);
+                Reconciled::Applied
+            }
+            KeyEvent::Published(names) => {
+                turn.next.attachments.retain(|name, _| !names.contains(name));
                 Reconciled::Applied
             }
             KeyEvent::Normalize => Reconciled::Unchanged,

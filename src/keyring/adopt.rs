@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use super::attachment::not_reserved;
 use super::create::{Protector, first_set};
-use super::earlier::not_reserved;
 use super::format::{KeyFile, MAX_FILE};
 use super::set::KeySet;
 use super::shared::{Access, KeyFileWriter, Shared, encode, live};

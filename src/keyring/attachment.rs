@@ -4,15 +4,26 @@ use std::sync::Arc;
 
 use subtle::ConstantTimeEq;
 
-use super::earlier::not_reserved;
+use super::room::Room;
 use super::transition::Edits;
-use super::{Keyring, are_same, check_attachment};
-use crate::error::Result;
-use crate::key::KeyEvent;
+use super::{Keyring, are_same};
+use crate::error::{Misuse, Result};
+use crate::key::{EARLIER_DEKS, KeyEvent, ROW_KEY};
 use crate::secret::GuardedBytes;
 
-/// The size of the largest sum of all attachments, in bytes.
-pub(super) const MAX_ATTACHMENTS: usize = 1 << 20;
+/// Keeps code that replaces or removes exposed attachments from destroying keys that data needs.
+pub(super) fn not_reserved(name: &str) -> Result<()> {
+    let why = match name {
+        EARLIER_DEKS => {
+            "this attachment holds an earlier release's DEKs: use Keyring::release_earlier_deks"
+        }
+        _ if name.starts_with(ROW_KEY) => {
+            "this name is reserved for the row keys, which the node maintains by itself"
+        }
+        _ => return Ok(()),
+    };
+    Err(Misuse::State(why).into())
+}
 
 impl Keyring {
     /// Adds or replaces an attachment. Attaching the same bytes again changes nothing: an exposed attachment stays
@@ -24,10 +35,12 @@ impl Keyring {
     ///
     /// Fails with:
     ///
-    /// - [`Misuse::Name`](crate::Misuse::Name) for a name that breaks the naming rules of
+    /// - [`Misuse::Name`] for a name that breaks the naming rules of
     ///   [`Identity`](crate::Identity).
-    /// - [`Misuse::TooLarge`](crate::Misuse::TooLarge) for an attachment over 64 KiB, or for over 1 MiB in all.
-    /// - [`Misuse::State`](crate::Misuse::State) for `nodeseal.earlier-deks`: see [`Keyring::release_earlier_deks`].
+    /// - [`Misuse::TooLarge`] for an attachment over 64 KiB, or for over 1 MiB in all.
+    /// - [`Misuse::OutOfBounds`] for more than 4,096 attachments.
+    /// - [`Misuse::State`] for a name that begins with `nodeseal.row-key.`, and for `nodeseal.earlier-deks`: see
+    ///   [`Keyring::release_earlier_deks`].
     /// - Any error of [`Keyring::rotate_dek`].
     pub fn attach(&self, name: &str, bytes: &[u8]) -> Result<()> {
         self.put_attachment(name, bytes, true)
@@ -47,8 +60,7 @@ impl Keyring {
         let (key, value) = (name.to_owned(), Arc::new(GuardedBytes::key(bytes)));
         self.shared
             .drive(|set| {
-                let others = set.attachments.iter().filter(|(other, _)| *other != name);
-                check_attachment(name, bytes, others.map(|(_, bytes)| bytes.len()).sum())?;
+                Room::check(&set.attachments, name, bytes)?;
                 let old = set.attachments.get(name);
                 let was_secret = set.lifecycle.attachments.contains_key(name);
                 if was_secret == secret && old.is_some_and(|old| old.expose().ct_eq(bytes).into()) {
@@ -79,8 +91,7 @@ impl Keyring {
                 return Ok((KeyEvent::Normalize, Edits::default()));
             }
             if let Some(bytes) = after {
-                let others = set.attachments.iter().filter(|(other, _)| *other != name);
-                check_attachment(name, bytes, others.map(|(_, bytes)| bytes.len()).sum())?;
+                Room::check(&set.attachments, name, bytes)?;
             }
             let (key, value) = (name.to_owned(), after.map(|bytes| Arc::new(bytes.into())));
             let edit = Edits::edit(move |set| {
@@ -99,7 +110,13 @@ impl Keyring {
     /// Returns an attachment's bytes.
     #[must_use]
     pub fn attachment(&self, name: &str) -> Option<Arc<GuardedBytes>> {
-        self.shared.writer().set.attachments.get(name).map(Arc::clone)
+        self.shared
+            .writer()
+            .set
+            .attachments
+            .get(name)
+            .filter(|_| !name.starts_with(ROW_KEY))
+            .cloned()
     }
 
     /// Removes an attachment. Returns `true` if it existed.

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use super::create::{Protector, first_set};
+use super::room::Room;
 use super::set::KeySet;
 use super::slot::{Opener, Slot};
-use super::{Keyring, PEER_SHARES, PEERS, check_attachment};
+use super::{Keyring, PEER_SHARES, PEERS};
 use crate::error::Result;
 use crate::key::{EARLIER_DEKS, Lifecycle, Mode, Offer};
 use crate::secret::SecretBytes;
@@ -58,12 +59,13 @@ impl KeySet {
     /// An exposed attachment stays exposed. The shares of other managers' keys are not this node's to keep, and the
     /// first release's DEKs must not outlive their release.
     fn take_attachments(&mut self, from: &Self) -> Result<()> {
+        let mut room = Room::default();
+        self.attachments.iter().try_for_each(|(name, bytes)| room.take(name, bytes.expose()))?;
         for (name, bytes) in &from.attachments {
             if name == PEER_SHARES || name == EARLIER_DEKS || self.attachments.contains_key(name) {
                 continue;
             }
-            let others = self.attachments.values().map(|bytes| bytes.len()).sum();
-            check_attachment(name, bytes.expose(), others)?;
+            room.take(name, bytes.expose())?;
             self.attachments.insert(name.clone(), Arc::clone(bytes));
             // The life cycle tracks only secrets.
             if let Some(exposed) = from.lifecycle.attachments.get(name) {

@@ -4,13 +4,14 @@ use core::fmt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::earlier::not_reserved;
+use super::attachment::not_reserved;
+use super::room::Room;
 use super::set::KeySet;
 use super::shared::{Access, KeyFileWriter, Shared, encode, live, now};
 use super::slot::{Opener, Slot};
 use super::sweep::dek_of;
 use super::transition::first_reserve;
-use super::{Keyring, Location, check_attachment};
+use super::{Keyring, Location};
 use crate::error::{Error, Misuse, Result};
 use crate::fs::Unreplaced;
 use crate::key::{
@@ -224,10 +225,8 @@ pub(super) fn first_set(protector: Protector, attachments: &[(&str, &[u8])]) -> 
 
 fn collect(attachments: &[(&str, &[u8])]) -> Result<BTreeMap<String, Arc<GuardedBytes>>> {
     let mut collected = BTreeMap::new();
-    let mut total = 0;
     for (name, bytes) in attachments {
-        check_attachment(name, bytes, total)?;
-        total += bytes.len();
+        Room::check(&collected, name, bytes)?;
         let value = Arc::new(GuardedBytes::key(bytes));
         if collected.insert((*name).to_owned(), value).is_some() {
             return Err(Misuse::State("two attachments have the same name").into());

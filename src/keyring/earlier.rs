@@ -80,10 +80,3 @@ impl Keyring {
         Ok(held)
     }
 }
-
-/// Keeps code that replaces or removes exposed attachments from destroying the DEKs.
-pub(super) fn not_reserved(attachment: &str) -> Result<()> {
-    const RESERVED: &str =
-        "this attachment holds an earlier release's DEKs: use Keyring::release_earlier_deks";
-    if attachment == EARLIER_DEKS { Err(Misuse::State(RESERVED).into()) } else { Ok(()) }
-}

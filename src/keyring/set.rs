@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::check_attachment;
 use super::live::LiveDek;
 use super::registry::{Fence, KeyspaceId, MAX_KEYSPACES, Owner, Registered};
+use super::room::Room;
 use super::slot::{Opener, Slot};
 use crate::crypto::xchacha;
 use crate::crypto::xwing::PUBLIC_LEN;
@@ -216,8 +216,7 @@ struct Parts {
     cards: Vec<(bool, Card)>,
     exposure: BTreeMap<String, bool>,
     attachments: BTreeMap<String, Arc<GuardedBytes>>,
-    /// The length of all attachments, in bytes.
-    attached: usize,
+    room: Room,
     keyspaces: BTreeMap<String, Registered>,
     renewals: u64,
     kept: Vec<(u8, Arc<GuardedBytes>)>,
@@ -275,8 +274,7 @@ impl Parts {
         let (&[exposed, name_len], rest) = value.split_first_chunk().ok_or_else(unreadable)?;
         let (name, bytes) = rest.split_at_checked(usize::from(name_len)).ok_or_else(unreadable)?;
         let name = core::str::from_utf8(name).map_err(|_| unreadable())?;
-        check_attachment(name, bytes, self.attached).map_err(|_| unreadable())?;
-        self.attached += bytes.len();
+        self.room.take(name, bytes).map_err(|_| unreadable())?;
         if exposed != PUBLIC {
             self.exposure.insert(name.to_owned(), flag(exposed)?);
         }

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use sha2::{Digest, Sha256};
 
 use super::format::{Header, KeyFile, SlotLine, Slots};
+use super::room::{MAX_ATTACHMENT, MAX_ATTACHMENTS};
 use super::*;
 use crate::crypto::{random, xchacha};
+use crate::error::Error;
 use crate::fs::{Fs, RealFs, SimFs};
 use crate::key::{Costs, Passphrase, UnlockKey};
 use crate::seal::{Era, InFlight, Log, LogId, RECORD_OVERHEAD};
@@ -28,6 +30,7 @@ mod model;
 mod passphrases;
 mod providers;
 mod rotation;
+mod rows;
 mod spare;
 mod stores;
 mod texts;

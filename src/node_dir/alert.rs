@@ -96,6 +96,9 @@ pub enum Alert {
     EntriesRefused(io::Error),
     /// This node led, but its disk was much slower than a majority's, so it has asked another node to take over.
     DiskSlow,
+    /// The key file could not take a new [row key](crate::keyring::RowKeys), so rows are sealed under an earlier one.
+    /// That has not leaked, but a retired unlock key may reach it. The node tries again by itself.
+    OldRowKey(io::Error),
 }
 
 impl fmt::Display for Alert {
@@ -148,6 +151,9 @@ impl fmt::Display for Alert {
             Self::DiskSlow => f.write_str(
                 "this node's disk is much slower than the others', so it hands the lead over: check the disk",
             ),
+            Self::OldRowKey(error) => {
+                write!(f, "new rows are sealed under an old key, until a new one can be saved: {error}")
+            }
             Self::Healed { file } => write!(
                 f,
                 "{} was damaged or missing, but its other copy is intact, so nothing was lost: check \
@@ -169,6 +175,7 @@ impl std::error::Error for Alert {
             Self::Maintenance(error)
             | Self::Stopped(error)
             | Self::Shortage(error)
+            | Self::OldRowKey(error)
             | Self::EntriesRefused(error) => error.source(),
             Self::Exposed { .. }
             | Self::Stale { .. }

@@ -26,7 +26,7 @@ use super::problem::Problem;
 /// | `autolock_off` | [`Alert::Unlocked`] | none |
 /// | `provider_failed` | [`Alert::Waiting`] or [`Alert::Drill`] | none |
 /// | `provider_outdated` | [`Alert::Stale`] or [`Alert::Renewal`] | none |
-/// | `anchor_failed`, `rotation_failed`, `maintenance_failed` | [`Alert::Anchor`], [`Alert::Rotation`], [`Alert::Maintenance`] | none |
+/// | `anchor_failed`, `rotation_failed`, `old_row_key`, `maintenance_failed` | [`Alert::Anchor`], [`Alert::Rotation`], [`Alert::OldRowKey`], [`Alert::Maintenance`] | none |
 /// | `action_pending` | a manager's duty; without a manager, an exposed or unconfirmed key | none |
 /// | `recovery_key_lost` | a manager's duty to enroll a recovery key, which is no `action_pending` | none |
 ///

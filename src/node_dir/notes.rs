@@ -50,6 +50,12 @@ impl NodeDir {
         });
     }
 
+    /// Records why rows are sealed under an old key. It is public for `nodeseal-raft`.
+    #[doc(hidden)]
+    pub fn note_row_key(&self, failure: Option<&Alert>) {
+        self.note(|record| record.set(Problem::OldRowKey, failure));
+    }
+
     /// Records the texts of the manager's duties. The one that asks for a recovery key is apart, because no change is
     /// unfinished then. It is public for `nodeseal-raft`.
     #[doc(hidden)]

@@ -17,6 +17,7 @@ pub(super) enum Problem {
     ProviderOutdated,
     AnchorFailed,
     RotationFailed,
+    OldRowKey,
     MaintenanceFailed,
     ActionPending,
     RecoveryKeyLost,
@@ -24,7 +25,7 @@ pub(super) enum Problem {
 
 impl Problem {
     /// Each kind with its label, in the order of the variants.
-    pub(super) const ALL: [(Self, &str); 17] = [
+    pub(super) const ALL: [(Self, &str); 18] = [
         (Self::RaftStopped, "raft_stopped"),
         (Self::WriteFailed, "write_failed"),
         (Self::Closed, "closed"),
@@ -39,6 +40,7 @@ impl Problem {
         (Self::ProviderOutdated, "provider_outdated"),
         (Self::AnchorFailed, "anchor_failed"),
         (Self::RotationFailed, "rotation_failed"),
+        (Self::OldRowKey, "old_row_key"),
         (Self::MaintenanceFailed, "maintenance_failed"),
         (Self::ActionPending, "action_pending"),
         (Self::RecoveryKeyLost, "recovery_key_lost"),

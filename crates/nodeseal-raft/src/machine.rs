@@ -17,7 +17,7 @@ use std::io::{self, Read, Write};
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 
-use nodeseal::cluster::{Cluster, Replica};
+use nodeseal::cluster::{Cluster, Engine, Replica};
 use nodeseal::secret::SecretBytes;
 use nodeseal::{Error, Store};
 
@@ -159,13 +159,13 @@ impl<N: NodeId, M: Data + Clone> Machine<N, M> {
         &mut self,
         entries: impl IntoIterator<Item = Entry<N, M, ClusterCommand>>,
     ) -> io::Result<Vec<ClusterOutcome>> {
-        Ok(self.apply_then(entries, || ()).await?.0)
+        Ok(self.apply_then(entries, |_| ()).await?.0)
     }
 
     async fn apply_then<T: Send + 'static>(
         &mut self,
         entries: impl IntoIterator<Item = Entry<N, M, ClusterCommand>>,
-        then: impl FnOnce() -> T + Send + 'static,
+        then: impl FnOnce(&Replica<Engine>) -> T + Send + 'static,
     ) -> io::Result<(Vec<ClusterOutcome>, T)> {
         let (mut commands, mut membership, mut last) = (Vec::new(), None, None);
         for Entry { id, payload } in entries {

@@ -28,30 +28,12 @@ pub(super) fn open(
         keyring.attach(KEY, key.expose())?;
         return Ok(sink);
     }
-    with_room(keyring, || {
+    keyring.shared().with_room(|| {
         // An attempt may have replaced the key. If that write's outcome is unknown, the end mark must keep both.
         keyring.shared().intact()?;
         let sink = FileSink::open_on(Arc::clone(&fs), path.clone(), &key(keyring)?, anchor)?;
         renew_exposed(keyring, &sink).map(|()| sink)
     })
-}
-
-/// Runs `write`, and on a full disk repeats it with more and more of the space that the log has preallocated. Otherwise
-/// an event that does not fit would block every revocation after it.
-pub(super) fn with_room<T>(keyring: &Keyring, write: impl Fn() -> Result<T>) -> Result<T> {
-    let mut written = write();
-    // Whatever has filled the disk will also take what is freed and not used.
-    for bytes in (12..=20).map(|power| 1 << power) {
-        let is_full = matches!(&written, Err(Error::Io { source, .. }) if fs::is_full(source));
-        if !is_full || !keyring.shared().free_space(bytes) {
-            break;
-        }
-        match write() {
-            Err(Error::Poisoned) => break,
-            again => written = again,
-        }
-    }
-    written
 }
 
 pub(super) fn key(keyring: &Keyring) -> Result<AuditKey> {

@@ -29,6 +29,8 @@ pub enum Duty {
     Maintain,
     /// Replace an attachment or a slot of this manager's own.
     ///
+    /// Data that an attachment encrypts is unreadable once that is replaced, so first rebuild it under another key.
+    ///
     /// An old attachment, such as a TLS key, still works wherever it is trusted. Revoke it there and close its connections
     /// before the last change of the unlock key, or its thief can command the cluster and read the new keys. Nothing checks that.
     Replace(Exposed),
@@ -62,6 +64,9 @@ pub enum Duty {
     /// These other managers have followed the latest key change, but have duties of their own left. Do those. If one is gone
     /// for good, see [`Duty::AwaitManagers`].
     AwaitActions(Vec<NodeId>),
+    /// Make this many bytes free on the disk of this manager's log. It needs them to rebuild its application's
+    /// [rows](crate::keyring::RowKeys) after a leak, which it then does by itself. It keeps serving meanwhile.
+    MakeRoom(u64),
 }
 
 impl fmt::Display for Duty {
@@ -98,12 +103,20 @@ impl fmt::Display for Duty {
                 nodes,
             ),
             Self::ChangeUnlockKey => ("change the unlock key once more", &[]),
+            Self::MakeRoom(bytes) => {
+                return write!(
+                    f,
+                    "the rebuild of the database waits for space: make {} MiB free on the disk of this node",
+                    bytes.div_ceil(1 << 20)
+                );
+            }
             Self::Replace(Exposed::Attachment(name)) => {
                 return write!(
                     f,
-                    "the attachment {name} was exposed: replace it (Keyring::attach), and before the \
-                     last rotation of the unlock key, revoke the old one wherever it is trusted and \
-                     close its connections"
+                    "the attachment {name} was exposed: if it encrypts data, first rebuild that data under \
+                     another key, or it becomes unreadable; then replace or detach it (Keyring::attach), and \
+                     before the last rotation of the unlock key, revoke the old one wherever it is trusted \
+                     and close its connections"
                 );
             }
             Self::Replace(exposed) => return write!(f, "{exposed}"),
@@ -186,15 +199,16 @@ impl Cluster {
         let is_exposed = is_followed && exposed.contains(&Exposed::UnlockKey);
         let is_stuck = !is_pending && (is_exposed || conflicts);
 
-        let [silent, busy] = self.awaited(me, is_locked);
+        let ([silent, busy], lacks) = (self.awaited(me, is_locked), keyring.rows_lack());
         let first = [
             (self.needs_next_incarnation(), Duty::BeginIncarnation),
             (newest.is_some_and(|card| self.has_leaked(card)), Duty::DeclareLeak),
             (is_pending, Duty::ConfirmUnlockKey),
+            (keys.rows_exposed && lacks.is_some(), Duty::MakeRoom(lacks.unwrap_or(0))),
             (!is_followed || !conflicts && self.needs_maintenance(me, &keys), Duty::Maintain),
         ];
         let own = exposed.into_iter().filter(|exposed| match exposed {
-            Exposed::Dek(_) | Exposed::UnlockKey => false,
+            Exposed::Dek(_) | Exposed::UnlockKey | Exposed::Rows => false,
             Exposed::Attachment(_) => is_callers_attachment(exposed),
             Exposed::RecoveryKey => is_followed && !self.keys.recovery_exposed,
             Exposed::Passphrases(_) | Exposed::Provider(_) | Exposed::EarlierDeks => true,
@@ -260,6 +274,7 @@ impl Cluster {
         let is_reported = |known| KeyReport { epoch: report.epoch, ..known } == report;
         let audit_key = Exposed::Attachment(audit::KEY.to_owned());
         keys.deks.len() > 1
+            || keys.rows_exposed
             || keys.protection != Protection::Clear && keys.exposed().contains(&audit_key)
             || self.nodes.get(me).is_some_and(|me| !me.keys.is_some_and(is_reported))
             || self.payload_key_is_due()

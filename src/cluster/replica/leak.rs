@@ -67,7 +67,10 @@ impl<L> Replica<L> {
             event.version = Some(keys.kek_version);
             event.detail = lag_detail(record.leaked() > keys.leak, false);
             // A leaked key must stop working even if the audit file cannot be written.
-            let _ = audit::with_room(&self.keyring, || self.audit.record(&event))
+            let _ = self
+                .keyring
+                .shared()
+                .with_room(|| self.audit.record(&event))
                 .or_else(|error| self.audit.forgive_full(error));
         }
     }
@@ -158,5 +161,5 @@ pub(super) fn record_applied(
     let all = || {
         lags.iter().zip(events).flat_map(|(lag, event)| lag.as_deref().into_iter().chain([event]))
     };
-    audit::with_room(keyring, || sink.record_applied(all()))
+    keyring.shared().with_room(|| sink.record_applied(all()))
 }

@@ -103,7 +103,10 @@ impl<L> Replica<L> {
             let mut event = audit::event(&self.keyring, Action::UnlockMethodChanged);
             (event.by, event.detail) = (by.to_owned(), Some(format!("remove {name}")));
             // A revocation does not wait for the audit file.
-            let _ = audit::with_room(&self.keyring, || self.audit.record(&event))
+            let _ = self
+                .keyring
+                .shared()
+                .with_room(|| self.audit.record(&event))
                 .or_else(|error| self.audit.forgive_full(error));
         }
         match self.keyring.remove_slots(which) {
@@ -171,6 +174,7 @@ impl<L> Replica<L> {
     pub fn maintenance_is_due(&self, leads: bool) -> bool {
         let view = self.view();
         self.is_unsettled(&view, !self.is_held_back(&view))
+            || self.keyring.has_exposed_rows()
             || leads && (view.payload_key_is_due() || view.keys.payload.len() > 1)
     }
 

@@ -200,7 +200,7 @@ impl<L> Replica<L> {
     pub(super) fn reconcile(&self, state: &Cluster, record: &LockRecord) -> Result<()> {
         let exposed = self.exposed_slots(state, record);
         if !exposed.is_empty() {
-            audit::with_room(&self.keyring, || self.keyring.expose_slots(&exposed))?;
+            self.keyring.shared().with_room(|| self.keyring.expose_slots(&exposed))?;
         }
         // A record is stale while the log is replayed, or if the key file is ahead of a restored state.
         self.keyring.reconcile(record).map(drop)

@@ -61,8 +61,25 @@ impl Shared {
         }
     }
 
+    /// Runs `write`, and on a full disk repeats it with more and more of the space that the open stores have
+    /// preallocated. Otherwise an audit event that does not fit would block every revocation after it.
+    pub(crate) fn with_room<T>(&self, write: impl Fn() -> Result<T>) -> Result<T> {
+        let mut written = write();
+        // Whatever has filled the disk will also take what is freed and not used.
+        for bytes in (12..=20).map(|power| 1 << power) {
+            let is_full = matches!(&written, Err(Error::Io { source, .. }) if fs::is_full(source));
+            if !is_full || !self.free_space(bytes) {
+                break;
+            }
+            match write() {
+                Err(Error::Poisoned) => break,
+                again => written = again,
+            }
+        }
+        written
+    }
+
     /// Frees about `bytes` of the disk space that each open store has preallocated. Returns `false` if there was none.
-    #[cfg(feature = "cluster")]
     pub(crate) fn free_space(&self, bytes: u64) -> bool {
         self.process.check().is_ok() && {
             let _changing = self.followers.changing();

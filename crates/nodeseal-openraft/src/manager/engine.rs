@@ -101,6 +101,7 @@ impl<C: ClusterTypes, F: Forward<C>> Consensus for Openraft<C, F> {
         let matched = it.replication.as_ref();
         Some(Marks {
             purged: it.purged.next_index(),
+            covered: it.snapshot.next_index(),
             applied: it.last_applied.next_index(),
             everywhere: matched.and_then(|all| all.values().map(LogIdOptionExt::next_index).min()),
             leader: None,

@@ -4,6 +4,7 @@
 
 mod adoption;
 mod alone;
+mod database;
 mod disk;
 mod engines;
 mod group;
@@ -14,6 +15,7 @@ mod moving;
 mod network;
 mod released;
 mod restore;
+mod row_keys;
 mod rows;
 mod wire;
 

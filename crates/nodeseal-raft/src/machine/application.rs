@@ -14,8 +14,8 @@ use crate::{Data, Encoding};
 /// the membership and the leaders' ids, and does not pass them on. Methods run on the store's threads, where they may
 /// block. **An error stops the node**, so put the refusal of a command in its reply.
 ///
-/// The wrapper seals the log and the snapshots, but not the application's own files: use [`nodeseal::DataKeys`] for
-/// those. The manual's page "With your own state machine" has the steps.
+/// The wrapper seals the log and the snapshots, but not the application's own files: use
+/// [`RowKeys`](nodeseal::keyring::RowKeys) for those. The manual's page "With your own state machine" has the steps.
 ///
 /// # Examples
 ///
@@ -143,6 +143,9 @@ pub trait Application: Send + 'static {
 
     /// Writes the whole captured state, in a form that every node loads. Commands continue meanwhile.
     ///
+    /// With [`RowKeys`](nodeseal::keyring::RowKeys), open the rows here and on this thread. The node counts them, to
+    /// know whether its disk has room for a rebuild. Otherwise it can only go by the bytes that you write.
+    ///
     /// # Errors
     ///
     /// Returns the errors of `to`. If the disk is full, the snapshot is only put off.
@@ -150,6 +153,10 @@ pub trait Application: Send + 'static {
 
     /// Replaces the whole state with what [`Application::save`] wrote. A state on disk stores `last` atomically with
     /// the end of that, so that an interrupted call is repeated at the next start.
+    ///
+    /// With [`RowKeys`](nodeseal::keyring::RowKeys), it also runs after a leak, on every node and while that serves
+    /// reads. So write every row again, also an unchanged one, and let no reader see the call half done. One
+    /// transaction suffices. Without such transactions, fill a new directory and swap it, or hold a lock.
     ///
     /// # Errors
     ///

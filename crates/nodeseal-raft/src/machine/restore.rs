@@ -104,6 +104,7 @@ pub fn restore_with<N: NodeId, M: Data, A: Application>(
     if !state.is_followed_by(store.keyring()) {
         return Err(Misuse::State("create the keyring with the protector that is passed in").into());
     }
+    store.keyring().manage_rows();
     if application.applied().map_err(Error::Stream)?.is_some() {
         return Err(Misuse::State("restoring a backup requires an empty application").into());
     }

@@ -2,20 +2,25 @@
 
 use core::any::TypeId;
 use core::fmt;
-use std::io::{self, Seek};
+use std::io;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
+use nodeseal::cluster::{Engine, Replica};
+use nodeseal::keyring::HeldRowKeys;
 use nodeseal::secret::SecretBytes;
 use nodeseal::time::Time;
+
+mod rebuild;
 
 use super::both_parts::{check, cluster_part, save};
 use super::{
     Application, AsyncReplica, ClusterCommand, Machine, Reply, SnapshotBuilder, last_index,
 };
-use crate::format::{Encoding, Entry, LeaderId, LogId, Payload, SnapshotMeta, parts};
+use crate::format::{Encoding, Entry, LeaderId, LogId, Payload, SnapshotMeta};
 use crate::guard::Commands;
 use crate::{Data, Log, NodeId, Snapshot, Transfer};
+use rebuild::prepare_row_key;
 
 /// The name in a store's metadata that marks an unfinished restore.
 pub(super) const RESTORING: &str = "application-restoring";
@@ -50,6 +55,8 @@ pub struct WithKeys<N, M, A> {
     /// A call that fails or is dropped does not put it back, because the two parts may differ then. The lock only makes
     /// the type `Sync`.
     application: Option<Mutex<A>>,
+    /// The keys from before a rebuild, for the reads that began then. They last until the cluster's next entry.
+    row_keys: Option<HeldRowKeys>,
 }
 
 /// The application's commands, each with its index.
@@ -83,6 +90,7 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
         }
         // Now, because the application may take long before the replica opens.
         log.threads.store().keyring().expect_replica();
+        log.threads.store().keyring().manage_rows();
         log.check_types::<M, A::Command>().await?;
         // `apply` knows only of this log's own appends.
         log.threads.sync_written().await?;
@@ -113,7 +121,7 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
         let replica =
             AsyncReplica::open_as(log.threads.clone(), audit.into(), Some(commands)).await?;
         let application = Some(Mutex::new(application));
-        let mut machine = Self { keys: Machine::empty(replica), application };
+        let mut machine = Self { keys: Machine::empty(replica), application, row_keys: None };
         if let Some(snapshot) = snapshot {
             machine.load(snapshot, applied < covered).await?;
             // This fails if the snapshot has a replica's state that was not found, before a new one can replace it.
@@ -180,14 +188,40 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
     /// It first waits until they are durable. If all are the application's commands, it does not sync
     /// [the commit mark](Log::save_committed), so after a power cut a state in memory may lag until the next election.
     ///
+    /// After a leak, it also rebuilds the rows of an application that uses [`RowKeys`](nodeseal::keyring::RowKeys).
+    /// That takes one `save` and one `load`, and replaces the store's snapshot.
+    ///
     /// # Errors
     ///
     /// Fails with `InvalidData` if an entry is left out or repeated, and like [`Machine::apply`] and the application.
+    /// Rather than let rows be sealed under a leaked key, it also fails if the key file cannot follow a leak, as when
+    /// another store of the keyring is closed.
     pub async fn apply(
         &mut self,
-        entries: Vec<Entry<N, M, A::Command>>,
+        mut entries: Vec<Entry<N, M, A::Command>>,
     ) -> io::Result<Vec<Reply<A::Reply>>> {
-        let Some(last) = entries.last().map(|entry| entry.id.index) else { return Ok(Vec::new()) };
+        let has_rows = self.replica().store().keyring().has_row_keys();
+        let is_clusters = |entry: &Entry<N, M, A::Command>| matches!(&entry.payload, Payload::Normal(it) if A::cluster_command(it).is_some());
+        let Some(at) = has_rows.then(|| entries.iter().rposition(is_clusters)).flatten() else {
+            return Ok(self.apply_together(entries, false).await?.0);
+        };
+        let rest = entries.split_off(at + 1);
+        // Boxed, because it is rare and large.
+        let mut replies = Box::pin(self.apply_and_rebuild(entries)).await?;
+        replies.extend(self.apply_together(rest, false).await?.0);
+        Ok(replies)
+    }
+
+    /// Also returns `true` if it `may_rebuild` and a rebuild is due. The last entry is then the cluster's, and the
+    /// application has not been told of it.
+    async fn apply_together(
+        &mut self,
+        entries: Vec<Entry<N, M, A::Command>>,
+        may_rebuild: bool,
+    ) -> io::Result<(Vec<Reply<A::Reply>>, bool)> {
+        let Some(last) = entries.last().map(|it| it.id.index) else {
+            return Ok(Default::default());
+        };
         let ((keys, own), mut application) = (self.divide(entries)?, self.take()?);
         // Neither the audit file nor the application's state may be ahead of the log after a power cut.
         let threads = &self.replica().threads;
@@ -198,9 +232,22 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
             threads.sync_written().await?;
         }
         let indices: Vec<u64> = own.iter().map(|(index, _)| *index).collect();
-        let apply = move || application.apply(own, last).map(|replies| (application, replies));
+        let space = Arc::clone(threads.space());
+        let store = threads.store().clone();
+        let apply = move |replica: &Replica<Engine>| {
+            if may_rebuild || !own.is_empty() {
+                prepare_row_key((replica, &store, &space), !own.is_empty())?;
+            }
+            let is_due = may_rebuild && rebuild::is_due(&store);
+            let replies = match (is_due, own.last()) {
+                (false, _) => application.apply(own, last)?,
+                (true, Some(&(index, _))) => application.apply(own, index)?,
+                (true, None) => Vec::new(),
+            };
+            io::Result::Ok((application, replies, is_due))
+        };
         let (outcomes, applied) = self.keys.apply_then(keys, apply).await?;
-        let (application, replies) = applied?;
+        let (application, replies, is_due) = applied?;
         if replies.len() != indices.len() {
             return Err(invalid("`Application::apply` must return one reply for each command"));
         }
@@ -210,7 +257,7 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
             let own = replies.next_if(|(index, _)| *index == outcome.index);
             own.map_or(Reply::Cluster(outcome), |(_, reply)| Reply::Own(reply))
         });
-        Ok(merged.collect())
+        Ok((merged.collect(), is_due))
     }
 
     /// Returns every entry for the cluster, and the application's commands.
@@ -244,7 +291,12 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
     /// Captures both parts for building a snapshot. The build reports it if that has failed.
     pub async fn snapshot_builder(&mut self) -> SnapshotBuilder<N, M> {
         let (own, cluster) = (self.capture().await, self.replica().view());
-        let mut builder = self.keys.builder_of(Box::new(move |to| save::<A>(&cluster, own?, to)));
+        // A rebuild may overtake this snapshot.
+        let held = self.replica().store().keyring().hold_row_keys();
+        let mut builder = self.keys.builder_of(Box::new(move |to| {
+            let _held = held;
+            save::<A>(&cluster, own?, to)
+        }));
         // Two snapshots of one state can differ, as those of a hash map do.
         builder.covers.id = Time::now().nanos().to_string();
         builder
@@ -276,17 +328,14 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
     async fn load(&mut self, snapshot: Snapshot<N, M>, both: bool) -> io::Result<()> {
         let Some(last) = last_index(&snapshot.meta) else { return Ok(()) };
         let mut application = self.take()?;
-        let loaded = snapshot.data.load(move |reader| {
-            let cluster = cluster_part::<A>(&mut *reader)?;
-            if both {
-                reader.rewind()?;
-                application.load(&mut parts::split(reader)?.1, last)?;
-            }
-            Ok((application, cluster))
-        });
-        let (application, cluster) = loaded.await?;
+        // The keys come first, or rows from after a change of the unlock key would be sealed under the key from before
+        // it.
+        let (cluster, data) = snapshot.data.peek(|from| cluster_part::<A>(from)).await?;
         if let Some(cluster) = cluster {
             self.replica().install(cluster).await?;
+        }
+        if both {
+            application = self.load_own(application, data, last).await?;
         }
         (self.keys.covers, self.application) = (snapshot.meta, Some(Mutex::new(application)));
         Ok(())

@@ -98,7 +98,8 @@ impl<E: Consensus> Manager<E> {
             self.replica.put_off_snapshots(false);
         }
         *least_free = (!can_snapshot).then_some(least);
-        let plan = plan(&disk, marks, snapshot.map_or(0, |at| at.index + 1), can_snapshot);
+        let covered = snapshot.map_or(0, |at| at.index + 1).min(marks.covered);
+        let plan = plan(&disk, marks, covered, can_snapshot);
         space.grant(plan.grant);
 
         // An engine that waits for its log would only queue the same requests.

@@ -78,6 +78,14 @@ impl Transfer {
         self,
         read: impl FnOnce(&mut SnapshotReader) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
+        Ok(self.peek(read).await?.0)
+    }
+
+    /// Like [`Transfer::load`], but also returns the snapshot, to be read again.
+    pub(crate) async fn peek<T: Send + 'static>(
+        self,
+        read: impl FnOnce(&mut SnapshotReader) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<(T, Self)> {
         let threads = self.threads.clone();
         let mut reader = match self.into_source().await? {
             Source::Installed(reader) => reader,
@@ -88,9 +96,10 @@ impl Transfer {
         };
         let loaded = threads.run(move |_| {
             reader.rewind()?;
-            read(&mut reader)
+            read(&mut reader).map(|read| (read, reader))
         });
-        loaded.await?
+        let (read, reader) = loaded.await??;
+        Ok((read, Self::reading(*reader, threads)))
     }
 
     /// Returns the received snapshot, if it is whole, or the installed one.

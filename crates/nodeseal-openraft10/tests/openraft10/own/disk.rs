@@ -21,6 +21,8 @@ pub struct State {
     /// The number of writes that have found no space.
     pub refused: AtomicU64,
     pub lacks_descriptors: AtomicBool,
+    /// No key file can be written, as if those had a full disk of their own.
+    pub refuses_key_file: AtomicBool,
     pub holds_syncs: AtomicBool,
     /// Each sync fails for lack of space, as on a file system that allocates late.
     pub fails_syncs: AtomicBool,
@@ -65,6 +67,9 @@ impl Fs for Disk {
         Ok(Some(self.0.size.load(SeqCst).saturating_sub(self.used())))
     }
     fn create_new(&self, path: &Path) -> io::Result<Box<dyn File>> {
+        if path.starts_with("/keys") && self.0.refuses_key_file.load(SeqCst) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         self.open(|files| files.create_new(path))
     }
     fn open_read(&self, path: &Path) -> io::Result<Box<dyn File>> {

@@ -14,6 +14,7 @@ use nodeseal_openraft10::{ClusterCommand, ClusterOutcome, ManagerError, Reply};
 use serde_json::{Value, from_value, json};
 use tokio::runtime::Runtime;
 
+use super::database::{Database, Kind};
 use super::disk::{Disk, MIB};
 use super::rows::{Command, IGNORED, Rows, add, scratch};
 use super::wire::{Wire, across};
@@ -267,6 +268,8 @@ mod links;
 mod mishaps;
 #[macro_use]
 mod node_dir;
+#[macro_use]
+mod rebuilds;
 #[macro_use]
 mod restarts;
 #[macro_use]

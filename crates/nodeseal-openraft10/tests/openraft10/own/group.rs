@@ -6,6 +6,7 @@ use std::path::Path;
 use nodeseal::cluster::{Duty, KeyIntent};
 use nodeseal::fs::Loss;
 
+use super::database::{Database, Kind};
 use super::engines::{self, Done, Engine, Node, again};
 use super::rows::{FILE, Rows, Sent};
 use super::*;
@@ -20,6 +21,8 @@ pub struct Group {
     pub sent: Sent,
     /// The ids of the DEKs that an old key has opened.
     stolen: BTreeSet<[u8; 8]>,
+    /// The kind of the nodes' databases, and their directory.
+    pub databases: Option<(Kind, tempfile::TempDir)>,
 }
 
 impl Group {
@@ -27,7 +30,7 @@ impl Group {
     pub(super) fn of(setup: Setup) -> Self {
         let (disks, up, sent, stolen) = Default::default();
         let (engine, keys) = (engines::new(setup, false), vec![new_key()]);
-        Self { setup, engine, disks, up, keys, sent, stolen }
+        Self { setup, engine, disks, up, keys, sent, stolen, databases: None }
     }
 
     /// Founds a cluster with one row, in which no node has run its maintenance.
@@ -50,8 +53,19 @@ impl Group {
         self.run(id, create(&disk, id, protector), disk);
     }
 
+    pub fn rows(&self, id: u64, disk: &SimFs, keyring: &Keyring) -> Rows {
+        let Some((kind, dir)) = &self.databases else {
+            return Rows::new(disk, self.setup.is_on_disk);
+        };
+        Rows::in_database(Database::open(
+            *kind,
+            &dir.path().join(id.to_string()),
+            keyring.row_keys(),
+        ))
+    }
+
     pub fn run(&mut self, id: u64, store: Store, disk: SimFs) {
-        let rows = Rows::new(&disk, self.setup.is_on_disk);
+        let rows = self.rows(id, &disk, store.keyring());
         self.up.insert(id, (store.keyring().clone(), rows.clone()));
         self.disks.insert(id, disk);
         self.engine.start(id, store, rows).unwrap();
@@ -68,7 +82,7 @@ impl Group {
         let (disk, seed) = (&self.disks[&id], self.sent.acknowledged.len());
         disk.cut_at(0);
         self.engine.stop(id);
-        self.up.remove(&id);
+        self.up.remove(&id).and_then(|(_, rows)| rows.database).inspect(|it| it.close());
         self.disks.insert(id, disk.after_power_cut(Loss::ALL[seed % Loss::ALL.len()], seed as u64));
     }
 

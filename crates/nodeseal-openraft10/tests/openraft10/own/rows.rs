@@ -11,6 +11,8 @@ use nodeseal_openraft10::{Application, ClusterCommand};
 use nodeseal_raft::Json;
 use serde::{Deserialize, Serialize};
 
+use super::database::{self, Database};
+
 pub const FILE: &str = "/rows";
 /// The row of a key command that the application has taken as its own.
 pub const IGNORED: &str = "ignored";
@@ -57,6 +59,8 @@ pub struct Rows {
     rows: Arc<Mutex<Vec<String>>>,
     /// Its file is durable at once, so it is as far ahead of the log as the wrapper lets it be.
     disk: Option<SimFs>,
+    /// It takes the place of both.
+    pub database: Option<Arc<Database>>,
     /// The number of calls of `apply`.
     pub batches: Arc<AtomicUsize>,
     /// No snapshot is finished while it is set.
@@ -70,6 +74,10 @@ impl Rows {
         Self { disk: is_on_disk.then(|| disk.clone()), ..Self::default() }
     }
 
+    pub fn in_database(database: Database) -> Self {
+        Self { database: Some(Arc::new(database)), ..Self::default() }
+    }
+
     /// Stands for a new build of the program, which differs only for the key command with these bytes.
     pub fn take_as_own(bytes: &[u8], takes: bool) {
         let mut taken = TAKEN.lock().unwrap();
@@ -78,7 +86,20 @@ impl Rows {
     }
 
     pub fn all(&self) -> Vec<String> {
-        self.rows.lock().unwrap().clone()
+        self.opened(self.captured().unwrap()).unwrap()
+    }
+
+    fn captured(&self) -> io::Result<Vec<Vec<u8>>> {
+        let plain =
+            || Ok(self.rows.lock().unwrap().iter().map(|row| row.clone().into_bytes()).collect());
+        self.database.as_deref().map_or_else(plain, Database::sealed)
+    }
+
+    fn opened(&self, rows: Vec<Vec<u8>>) -> io::Result<Vec<String>> {
+        Ok(match &self.database {
+            Some(it) => database::open(&it.keys, &rows).into_iter().collect::<Result<_, _>>()?,
+            None => rows.into_iter().map(|row| String::from_utf8(row).unwrap()).collect(),
+        })
     }
 
     fn store(&self, last: u64) -> io::Result<()> {
@@ -90,7 +111,7 @@ impl Rows {
 impl Application for Rows {
     type Command = Command;
     type Reply = String;
-    type Snapshot = (Vec<String>, Self);
+    type Snapshot = (Vec<Vec<u8>>, Self);
 
     fn cluster_command(command: &Command) -> Option<&ClusterCommand> {
         match command {
@@ -100,6 +121,9 @@ impl Application for Rows {
     }
 
     fn applied(&mut self) -> io::Result<Option<u64>> {
+        if let Some(database) = &self.database {
+            return database.last();
+        }
         let file = self.disk.as_ref().and_then(|disk| disk.read_file(Path::new(FILE)));
         let Some(file) = file else { return Ok(None) };
         let (last, rows) = serde_json::from_slice(&file)?;
@@ -118,12 +142,15 @@ impl Application for Rows {
             Command::Keys(_) => panic!("the application has got the cluster's keys"),
         });
         let added = added.collect::<io::Result<Vec<_>>>()?;
+        if let Some(database) = &self.database {
+            return database.write(false, &added, last).map(|()| added);
+        }
         self.rows.lock().unwrap().extend(added.iter().filter(|row| !row.is_empty()).cloned());
         self.store(last).map(|()| added)
     }
 
     fn snapshot(&mut self) -> io::Result<Self::Snapshot> {
-        Ok((self.all(), self.clone()))
+        Ok((self.captured()?, self.clone()))
     }
 
     /// Like many programs, this loses the kind of an error, and the error of its last write.
@@ -134,6 +161,7 @@ impl Application for Rows {
         while this.holds_saves.load(Ordering::SeqCst) {
             std::thread::sleep(std::time::Duration::from_millis(10));
         }
+        let rows = this.opened(rows)?;
         if rows.iter().any(|row| row == "fills the disk") {
             this.disk.unwrap().inject(0, Fault::Full);
         }
@@ -141,7 +169,11 @@ impl Application for Rows {
     }
 
     fn load(&mut self, from: &mut dyn Read, last: u64) -> io::Result<()> {
-        *self.rows.lock().unwrap() = serde_json::from_str(&io::read_to_string(from)?)?;
+        let rows: Vec<String> = serde_json::from_str(&io::read_to_string(from)?)?;
+        if let Some(database) = &self.database {
+            return database.write(true, &rows, last);
+        }
+        *self.rows.lock().unwrap() = rows;
         self.store(last)
     }
 }

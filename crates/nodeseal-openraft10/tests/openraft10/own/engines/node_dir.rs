@@ -123,6 +123,7 @@ macro_rules! node_dir {
             health!();
             links!();
             mishaps!();
+            rebuilds!();
             shortages!();
             $($own)*
 

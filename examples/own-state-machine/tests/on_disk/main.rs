@@ -1,0 +1,113 @@
+//! The manual's state machine on redb, through a leak and a restart.
+#![allow(unreachable_pub, clippy::unwrap_used, reason = "a test of several files")]
+
+#[allow(dead_code, reason = "only its commands are used")]
+#[path = "../../src/rows.rs"]
+mod rows;
+mod table;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use nodeseal::cluster::KeyIntent;
+use nodeseal::keyring::Way;
+use nodeseal::{Identity, NodeDir, Protector, UnlockKey};
+use nodeseal_openraft10::{Json, Network, Transport, WithKeys, config, unlock};
+use openraft::BasicNode;
+use serde_json::json;
+
+use rows::{Command, Put, Types};
+use table::Table;
+
+type Manager = nodeseal_openraft10::Manager<Types, Network<Alone>, WithKeys<Types, Table>>;
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+struct Alone;
+
+impl Transport<Types> for Alone {
+    type Connection = ();
+
+    async fn connect(&self, _: &u64, _: &BasicNode) -> io::Result<()> {
+        Err(io::ErrorKind::NotConnected.into())
+    }
+
+    async fn call(&self, (): &mut (), _: &[u8]) -> io::Result<Vec<u8>> {
+        Err(io::ErrorKind::NotConnected.into())
+    }
+}
+
+async fn start(dir: &NodeDir, path: &Path, key: &UnlockKey) -> Result<(Manager, Table)> {
+    let (id, network, key) =
+        (1, Network::new(Alone), Some(Way::read_saved(key.to_text().as_bytes())?));
+    let keyring = unlock(dir, key).await?;
+    let table = Table::open(&path.join("rows.redb"), keyring.row_keys())?;
+    let manager = Manager::open_with(id, config().into(), network, dir, keyring, table.clone());
+    Ok((manager.await?, table))
+}
+
+async fn put(manager: &Manager, n: usize) {
+    let put = Put { key: format!("tenant/{n:09}"), value: json!(format!("private {n:092}")) };
+    manager.write(Command::Put(Json::new(&put).unwrap())).await.unwrap().unwrap();
+}
+
+/// Returns the longest write during a leak and its maintenance.
+async fn leak_with(count: usize) -> Duration {
+    let (root, [old, new]) =
+        (tempfile::tempdir().unwrap(), [(); 2].map(|()| UnlockKey::generate().unwrap()));
+    let dir = NodeDir::new(root.path(), Identity::new("prod", "m1").unwrap(), drop);
+    dir.create(Protector::unlock_key(&old), &[]).unwrap();
+    let (manager, table) = start(&dir, root.path(), &old).await.unwrap();
+    manager.raft().initialize(BTreeMap::from([(1, BasicNode::default())])).await.unwrap();
+    manager.maintain().await.unwrap();
+    let mut clients = tokio::task::JoinSet::new();
+    for (first, manager) in (0..1000).map(|it| (it, manager.clone())) {
+        clients.spawn(async move {
+            for n in (first..count).step_by(1000) {
+                put(&manager, n).await;
+            }
+        });
+    }
+    clients.join_all().await;
+
+    let (intent, mut longest) = (KeyIntent::leak(&new), Duration::ZERO);
+    let writes = async {
+        loop {
+            let begun = Instant::now();
+            put(&manager, 0).await;
+            longest = longest.max(begun.elapsed());
+        }
+    };
+    tokio::select! {
+        changed = manager.change_keys("alice", &intent) => drop(changed.unwrap()),
+        () = writes => {}
+    }
+    assert_eq!(manager.keyring().status().exposed(), []);
+    manager.stop().await.unwrap();
+    drop(table);
+    // A snapshot may still read it.
+    let file = root.path().join("rows.redb");
+    while redb::Database::open(&file).is_err() {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    assert!(!std::fs::read(file).unwrap().windows(8).any(|it| it == b"private "));
+    let (manager, table) = start(&dir, root.path(), &new).await.unwrap();
+    let last = table.get(&format!("tenant/{:09}", count - 1)).unwrap();
+    assert_eq!(last, Some(json!(format!("private {:092}", count - 1))));
+    manager.stop().await.unwrap();
+    longest
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rows_outlast_a_leak_and_a_restart() {
+    leak_with(100).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "by hand: it prints the pause of a leak, so pass --release and --nocapture"]
+async fn pause() {
+    for count in [100_000, 1_000_000] {
+        println!("{count} rows: the longest write took {:?}", leak_with(count).await);
+    }
+}
