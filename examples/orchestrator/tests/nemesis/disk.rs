@@ -60,6 +60,8 @@ impl Disk {
             Err(error) if error.kind() != ErrorKind::NotFound => panic!("{error}"),
             _ => {}
         }
+        // Otherwise a power cut would bring the filler back for good.
+        fs::File::open(&self.dir).unwrap().sync_all().unwrap();
     }
 
     fn filler(&self) -> PathBuf {
