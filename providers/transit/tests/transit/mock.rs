@@ -14,7 +14,7 @@ const BLOB: &[u8] = b"vault:v1:AAAA";
 const PLAIN: &str = r#"{"data":{"plaintext":"BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc="}}"#;
 
 /// Returns the address of a server that gives `answer`'s status line and body, and the requests that it gets.
-pub fn serve(
+pub(crate) fn serve(
     answer: impl Fn(&str) -> (String, String) + Send + 'static,
 ) -> (String, Receiver<String>) {
     let (listener, (sender, requests)) = (TcpListener::bind("127.0.0.1:0").unwrap(), channel());

@@ -167,7 +167,7 @@ fn a_node_outlasts_a_sealed_server_a_rotation_and_a_leak() {
 
         let (_store, new) = (dir.open(&keyring).unwrap(), UnlockKey::generate().unwrap());
         let record = LockRecord::locked(keyring.lock_record().version() + 1, &new);
-        keyring.reconcile_with(&record, Rekey::Leaked).unwrap();
+        _ = keyring.reconcile_with(&record, Rekey::Leaked).unwrap();
         let is_exposed = || keyring.status().exposed().contains(&Exposed::Provider("vault".into()));
         assert!(is_exposed());
         dir.enroll(&keyring, "vault").unwrap();
