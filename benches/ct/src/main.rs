@@ -3,7 +3,7 @@
 //! - `secrets KERNEL`, under valgrind: keys and plaintexts are marked as undefined memory, and memcheck
 //!   reports every branch and every address that depends on them.
 //! - `planted branch|index|opened|verdict-KERNEL`, under valgrind: a mistake that memcheck must find.
-//! - `trace`, on x86-64: single-steps calls under different secrets, and compares their branches and addresses.
+//! - `trace [KERNEL…]`, on x86-64: single-steps calls under different secrets, and compares their branches and addresses.
 //! - `timing SAMPLES BYTES`: a statistical test of every kernel.
 
 mod memcheck;
@@ -21,7 +21,7 @@ fn main() -> ExitCode {
         ["secrets", kernel] => memcheck::secrets(kernel),
         ["planted", mistake] => memcheck::planted(mistake),
         #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
-        ["trace"] => trace::run(),
+        ["trace", kernels @ ..] => trace::run(kernels),
         ["timing", samples, len] => match (samples.parse(), len.parse()) {
             (Ok(samples), Ok(len)) => timing::run(samples, len),
             _ => usage(),
@@ -32,7 +32,7 @@ fn main() -> ExitCode {
 
 fn usage() -> ExitCode {
     eprintln!(
-        "usage: secrets KERNEL | planted branch|index|opened|verdict-KERNEL | trace | timing SAMPLES BYTES"
+        "usage: secrets KERNEL | planted branch|index|opened|verdict-KERNEL | trace [KERNEL…] | timing SAMPLES BYTES"
     );
     ExitCode::from(2)
 }

@@ -72,8 +72,8 @@ impl Report {
                 // It seals first.
                 "open" => &LENGTHS,
                 // The length from which its Poly1305 takes vectors.
-                "XChaCha20-Poly1305" if kernel == "avx512f" => &[100, 16_400],
-                "XChaCha20-Poly1305" => &[100, 1100],
+                "XChaCha20-Poly1305" if kernel == "avx512f" => &[100, 300, 1100, 16_400],
+                "XChaCha20-Poly1305" => &[100, 300, 1100, 2500],
                 "batch of 16" => &[640, 6400],
                 "batch of 5" | "batch of 3" => &[300, 1500],
                 "batch of mixed lengths" => &[2500],
@@ -89,7 +89,7 @@ impl Report {
                 assert!(hazmat::secretbox_open(&key, &[1; 24], &tag, &mut text).is_err())
             });
         });
-        assert!(self.has_failed || self.calls == LENGTHS.len() + 10, "an operation was renamed");
+        assert!(self.has_failed || self.calls == LENGTHS.len() + 12, "an operation was renamed");
         self.print(&format!("{kernel}: boxes, batches and XChaCha20-Poly1305"));
     }
 
@@ -136,19 +136,22 @@ impl Report {
     }
 }
 
-pub(crate) fn run() -> ExitCode {
+/// Traces the named kernels, or without a name all that the processor has and the keys.
+pub(crate) fn run(named: &[&str]) -> ExitCode {
     let mut report = Report::default();
     report.planted(Dependence::Branch, |byte| (0..byte).for_each(|n| _ = black_box(n)));
     report.planted(Dependence::Address, |byte| {
         _ = black_box(black_box(&[0_u8; 256])[usize::from(byte)])
     });
     report.planted(Dependence::Division, |byte| _ = black_box(u32::from(byte) / black_box(7)));
-    for kernel in hazmat::kernels() {
-        hazmat::on_kernel(kernel, || report.kernel(kernel)).unwrap();
+    for kernel in if named.is_empty() { &KERNELS } else { named } {
+        if hazmat::on_kernel(kernel, || report.kernel(kernel)).is_none() {
+            println!("NOT TRACED: {kernel}, which this processor cannot run");
+            report.has_failed |= !named.is_empty();
+        }
     }
-    report.keys();
-    for kernel in KERNELS.iter().filter(|name| hazmat::kernels().all(|it| it != **name)) {
-        println!("NOT TRACED: {kernel}, which this processor cannot run");
+    if named.is_empty() {
+        report.keys();
     }
     if report.has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }

@@ -291,6 +291,31 @@ fn batches_agree() {
     }
 }
 
+/// Every length up to two of the widest passes and a block, also up to the counter's end.
+#[test]
+fn chacha_agrees_at_every_length() {
+    use chacha20::cipher::{KeyIvInit, StreamCipher, StreamCipherSeek};
+
+    const LONGEST: usize = 2 * chacha::WIDEST_PASS + 64;
+    let (key, suffix, plain) = (array::<32>(1), array::<8>(2), pattern(LONGEST + 70));
+    let nonce: [u8; 12] = [&[0; 4], &suffix[..]].concat().try_into().unwrap();
+    for counter in [0, 32, u32::MAX - 65] {
+        let mut stream = chacha20::ChaCha20::new(&key.into(), &nonce.into());
+        let mut blocks = vec![0; LONGEST];
+        stream.seek(64 * u64::from(counter));
+        stream.apply_keystream(&mut blocks);
+        for len in 0..=LONGEST {
+            let (place, mut expected) = (len % 67..len % 67 + len, plain.clone());
+            words::xor(&mut expected[place.clone()], &blocks);
+            for kernel in Kernel::available() {
+                let mut data = plain.clone();
+                kernel.apply_chacha(&key, &suffix, counter, &mut data[place.clone()]);
+                assert!(data == expected, "{kernel:?} {counter} {len}");
+            }
+        }
+    }
+}
+
 /// Beyond 256 GiB: no message of a test is as long.
 #[test]
 fn the_counter_carries_into_its_high_word() {

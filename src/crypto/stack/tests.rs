@@ -134,7 +134,7 @@ fn xchacha_leaves_nothing() {
 }
 
 /// A length for each way of XChaCha20-Poly1305.
-const XCHACHA_LENGTHS: [usize; 5] = [100, 700, 1100, 3000, 20_000];
+const XCHACHA_LENGTHS: [usize; 6] = [100, 400, 700, 1100, 3000, 20_000];
 
 #[test]
 fn xchacha_leaves_nothing_of_its_stream() {
@@ -154,7 +154,7 @@ fn leaves_no_stream(kernel: Kernel, len: usize) {
         dead_stack(|| force::on(kernel, || xchacha::seal(key.expose(), b"", &mut new).unwrap()));
     let [old_stream, new_stream] = [&old, &new].map(|message| {
         // The last pass goes beyond the text.
-        let (nonce, mut stream) = (message.first_chunk::<24>().unwrap(), vec![0; len + 320]);
+        let (nonce, mut stream) = (message.first_chunk::<24>().unwrap(), vec![0; len + 2048]);
         chacha20::XChaCha20::new(key.expose().into(), nonce.into()).apply_keystream(&mut stream);
         stream
     });
@@ -179,7 +179,7 @@ fn a_batch_of_xchacha_leaves_neither_its_subkey_nor_a_stream() {
             let (prefix, nonce) =
                 (message.first_chunk::<16>().unwrap(), message.first_chunk::<24>().unwrap());
             let subkey = chacha20::hchacha::<chacha20::R20>(key.expose().into(), prefix.into());
-            let mut stream = vec![0; len + 320];
+            let mut stream = vec![0; len + 2048];
             chacha20::XChaCha20::new(key.expose().into(), nonce.into())
                 .apply_keystream(&mut stream);
             assert_eq!(
@@ -202,6 +202,8 @@ fn xchacha_goes_no_deeper_than_it_is_wiped() {
         };
         check(&mut || xchacha::seal(&key, b"aad", &mut message).unwrap());
         check(&mut || assert!(xchacha::is_authentic(&key, b"aad", &message)));
+        let head = *message.first_chunk().unwrap();
+        check(&mut || assert!(xchacha::repeat([&key; 2], b"aad", &head, &mut message)));
         check(&mut || _ = xchacha::open(&key, b"aad", &mut message).unwrap());
         check(&mut || xchacha::cold::seal(&key, b"aad", &mut message).unwrap());
         check(&mut || _ = xchacha::cold::open(&key, b"aad", &mut message).unwrap());
