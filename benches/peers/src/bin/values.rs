@@ -1,13 +1,14 @@
-//! `DataKeys` values, one at a time and in batches, beside `chacha20poly1305` and ring's AES-256-GCM.
+//! `DataKeys` values, one at a time and in batches, beside dryoc, `chacha20poly1305` and two of ring's ciphers.
 //!
-//! Every side builds its AAD, draws its nonces from the system and allocates its output. The peers wipe nothing.
+//! Every side builds its AAD, draws its nonces from the system and allocates its output. No peer wipes that output.
 
 use std::hint::black_box;
 use std::time::Instant;
 
 use chacha20poly1305::{AeadInOut, KeyInit, XChaCha20Poly1305};
+use dryoc::classic::crypto_aead_xchacha20poly1305_ietf as dryocs;
 use nodeseal::{DataKeys, UnlockKey};
-use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use ring::aead::{AES_256_GCM, Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 
 const TABLE: &str = "secrets";
 const ROW: &[u8] = b"db-password";
@@ -44,6 +45,34 @@ fn open<const N: usize>(
     value
 }
 
+fn dryoc_seal(value: &[u8]) -> Vec<u8> {
+    let encrypt = dryocs::crypto_aead_xchacha20poly1305_ietf_encrypt_detached_inplace;
+    seal(value, |nonce, text| {
+        let mut tag = [0; 16];
+        encrypt(text, &mut tag, Some(&aad()), &nonce, &[1; 32]).expect("sealed");
+        tag
+    })
+}
+
+fn dryoc_open(sealed: &[u8]) -> Vec<u8> {
+    let decrypt = dryocs::crypto_aead_xchacha20poly1305_ietf_decrypt_detached_inplace;
+    open(sealed, |nonce, text, tag| decrypt(text, &tag, Some(&aad()), &nonce, &[1; 32]).is_ok())
+}
+
+fn ring_seal(key: &LessSafeKey, value: &[u8]) -> Vec<u8> {
+    seal(value, |nonce, text| {
+        let nonce = Nonce::assume_unique_for_key(nonce);
+        key.seal_in_place_separate_tag(nonce, Aad::from(aad()), text).expect("sealed")
+    })
+}
+
+fn ring_open(key: &LessSafeKey, sealed: &[u8]) -> Vec<u8> {
+    open(sealed, |nonce, text, tag| {
+        let nonce = Nonce::assume_unique_for_key(nonce);
+        key.open_in_place_separate_tag(nonce, Aad::from(aad()), tag.into(), text, 0..).is_ok()
+    })
+}
+
 /// Returns a turn of single calls. Like a batch, it keeps all results until its end.
 fn turn<T>(call: impl Fn() -> T) -> impl Fn() {
     move || drop(black_box([(); BATCH].map(|()| call())))
@@ -74,11 +103,13 @@ fn main() -> nodeseal::Result<()> {
     let key = UnlockKey::generate()?;
     let keys = DataKeys::unlock(&DataKeys::create("prod", &[TABLE], &key)?, "prod", &key)?;
     let chacha = XChaCha20Poly1305::new(&[1; 32].into());
-    let aes = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &[1; 32]).expect("a key"));
-    let unique = Nonce::assume_unique_for_key;
+    let [ring, aes] = [&CHACHA20_POLY1305, &AES_256_GCM]
+        .map(|cipher| LessSafeKey::new(UnboundKey::new(cipher, &[1; 32]).expect("a key")));
     println!("{}: {}\n", nodeseal::hazmat::kernel(), nodeseal::hazmat::kernel_reason());
-    println!("| | bytes | µs | chacha20poly1305 | ring's AES-GCM | single seals |");
-    println!("|---|---|---|---|---|---|");
+    println!(
+        "| | bytes | µs | dryoc | chacha20poly1305 | ring's ChaCha20-Poly1305 | ring's AES-GCM | single seals |"
+    );
+    println!("|{}", "---|".repeat(8));
     for size in [64, 256, 1 << 10, 4 << 10, 64 << 10] {
         let value = vec![7; size];
         let ours = || keys.seal(TABLE, black_box(ROW), &value).expect("sealed");
@@ -87,39 +118,40 @@ fn main() -> nodeseal::Result<()> {
                 chacha.encrypt_inout_detached(&nonce.into(), &aad(), text.into()).expect("sealed")
             })
         };
-        let rings = || {
-            seal(&value, |nonce, text| {
-                aes.seal_in_place_separate_tag(unique(nonce), Aad::from(aad()), text)
-                    .expect("sealed")
-            })
-        };
-        let batch =
-            || drop(black_box(keys.seal_values(TABLE, [(ROW, &value); BATCH]).expect("sealed")));
-        compare("seal", size, &[&turn(ours), &turn(chachas), &turn(rings)]);
-        compare("batch", size, &[&batch, &turn(chachas), &turn(rings), &turn(ours)]);
+        let peers: [&dyn Fn(); 4] = [
+            &turn(|| dryoc_seal(&value)),
+            &turn(chachas),
+            &turn(|| ring_seal(&ring, &value)),
+            &turn(|| ring_seal(&aes, &value)),
+        ];
+        let single: &dyn Fn() = &turn(ours);
+        let batch: &dyn Fn() =
+            &|| drop(black_box(keys.seal_values(TABLE, [(ROW, &value); BATCH]).expect("sealed")));
+        compare("seal", size, &[&[single][..], &peers].concat());
+        compare("batch", size, &[&[batch][..], &peers, &[single]].concat());
 
-        let sealed = [ours(), chachas(), rings()];
-        let ours = || keys.open(TABLE, black_box(ROW), &sealed[0]).expect("opened");
+        let sealed = [
+            ours(),
+            dryoc_seal(&value),
+            chachas(),
+            ring_seal(&ring, &value),
+            ring_seal(&aes, &value),
+        ];
         let chachas = || {
-            open::<24>(&sealed[1], |nonce, text, tag| {
+            open::<24>(&sealed[2], |nonce, text, tag| {
                 chacha
                     .decrypt_inout_detached(&nonce.into(), &aad(), text.into(), &tag.into())
                     .is_ok()
             })
         };
-        let rings = || {
-            open(&sealed[2], |nonce, text, tag| {
-                aes.open_in_place_separate_tag(
-                    unique(nonce),
-                    Aad::from(aad()),
-                    tag.into(),
-                    text,
-                    0..,
-                )
-                .is_ok()
-            })
-        };
-        compare("open", size, &[&turn(ours), &turn(chachas), &turn(rings)]);
+        let sides: [&dyn Fn(); 5] = [
+            &turn(|| keys.open(TABLE, black_box(ROW), &sealed[0]).expect("opened")),
+            &turn(|| dryoc_open(&sealed[1])),
+            &turn(chachas),
+            &turn(|| ring_open(&ring, &sealed[3])),
+            &turn(|| ring_open(&aes, &sealed[4])),
+        ];
+        compare("open", size, &sides);
     }
     Ok(())
 }
