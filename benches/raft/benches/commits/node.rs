@@ -40,7 +40,8 @@ pub enum Engine {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Command {
     Text(String),
-    Bytes(Vec<u8>),
+    Vector(Vec<u8>),
+    Bytes(#[serde(with = "serde_bytes")] Vec<u8>),
     Keys(ClusterCommand),
 }
 

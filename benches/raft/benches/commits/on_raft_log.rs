@@ -58,7 +58,9 @@ impl raft_log::Types for Stored {
     fn payload_size(entry: &Self::LogPayload) -> u64 {
         match &entry.0.payload {
             EntryPayload::Normal(Command::Text(text)) => text.len() as u64,
-            EntryPayload::Normal(Command::Bytes(bytes)) => bytes.len() as u64,
+            EntryPayload::Normal(Command::Vector(bytes) | Command::Bytes(bytes)) => {
+                bytes.len() as u64
+            }
             _ => 0,
         }
     }

@@ -22,7 +22,15 @@ pub struct Load {
     nodes: u64,
     clients: u64,
     bytes: usize,
-    is_text: bool,
+    kind: Kind,
+}
+
+/// The type that holds a command's bytes.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+enum Kind {
+    Text,
+    Vector,
+    Bytes,
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -38,12 +46,12 @@ pub enum Run {
 
 impl Load {
     pub fn all() -> impl Iterator<Item = Self> {
-        (0..32).map(|n| Self {
-            is_modeled: n >= 16,
-            nodes: [1, 3][n / 8 % 2],
-            clients: [1, 64][n / 4 % 2],
-            bytes: [256, 4096][n / 2 % 2],
-            is_text: n % 2 == 0,
+        (0..48).map(|n| Self {
+            is_modeled: n >= 24,
+            nodes: [1, 3][n / 12 % 2],
+            clients: [1, 64][n / 6 % 2],
+            bytes: [256, 4096][n / 3 % 2],
+            kind: [Kind::Text, Kind::Vector, Kind::Bytes][n % 3],
         })
     }
 }
@@ -51,7 +59,11 @@ impl Load {
 impl fmt::Display for Load {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let disk = if self.is_modeled { "2 ms" } else { "real" };
-        let kind = if self.is_text { "string" } else { "vector" };
+        let kind = match self.kind {
+            Kind::Text => "string",
+            Kind::Vector => "vector",
+            Kind::Bytes => "serde_bytes",
+        };
         write!(f, "{disk} | {} | {} | {} B {kind}", self.nodes, self.clients, self.bytes)
     }
 }
@@ -104,7 +116,11 @@ async fn during(
 
 async fn writes(leader: &Node, load: Load) -> Result<Vec<f64>> {
     let text = "x".repeat(load.bytes);
-    let command = if load.is_text { Command::Text(text) } else { Command::Bytes(text.into()) };
+    let command = match load.kind {
+        Kind::Text => Command::Text(text),
+        Kind::Vector => Command::Vector(text.into()),
+        Kind::Bytes => Command::Bytes(text.into()),
+    };
     let millis = async |millis| {
         sleep(Duration::from_millis(millis)).await;
         Ok(())

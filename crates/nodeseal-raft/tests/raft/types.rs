@@ -113,6 +113,19 @@ fn a_change_that_keeps_the_meaning_is_read() {
 }
 
 #[test]
+fn serde_bytes_can_be_added_to_a_vector() {
+    types! {
+        enum Plain { Put(String, Vec<u8>) }
+        enum Fast { Put(String, #[serde(with = "serde_bytes")] Vec<u8>) }
+    }
+    for bytes in [vec![], Vec::from_iter((0..=255).cycle().take(300))] {
+        let (plain, fast) = (Plain::Put("a".into(), bytes.clone()), Fast::Put("a".into(), bytes));
+        assert_eq!(command(plain.clone()), command(fast.clone()));
+        assert_eq!(read(plain), Ok(fast));
+    }
+}
+
+#[test]
 fn values_come_back_unchanged() {
     fn same<D: Data + Debug + Clone>(written: D) {
         assert_eq!(format!("{:?}", read::<D>(written.clone()).unwrap()), format!("{written:?}"));
