@@ -3,7 +3,6 @@
 //! Queries for a single row take them through [`Inputs`], and return bytes in hexadecimal, whatever `bytea_output` is.
 
 use nodeseal::data_keys::{DatabaseResult, HEAD_LEN, RowChange, STAMP_LEN};
-use sha2::{Digest, Sha256};
 
 use crate::id::{IdBytes, IdType};
 use crate::inputs::{Inputs, Query};
@@ -13,6 +12,7 @@ use crate::tables::Column;
 pub(crate) const MARKER: &str = "wW5zZWH/";
 /// The same in hexadecimal, which PostgreSQL stores behind `\x` if `bytea` is assigned to a text column.
 pub(crate) const HEX_MARKER: &str = "c16e736561ff";
+const RAW_MARKER: &[u8] = b"\xc1nsea\xff";
 const PAGE_ROWS: usize = 1000;
 /// A page ends with the row that reaches this size.
 const PAGE_BYTES: usize = 4 << 20;
@@ -204,7 +204,7 @@ impl Table {
     }
 
     /// It is one statement, so if a trigger alters the id or the bytes, it fails by a division by zero. Unless it
-    /// `overwrites`, it skips a row that has another head than `old`.
+    /// `overwrites`, it skips a row that has another head than `old`. What is not sealed has none.
     pub(crate) fn put(
         &self,
         mut inputs: Inputs,
@@ -217,10 +217,12 @@ impl Table {
         let unchanged = if overwrites {
             "true".to_owned()
         } else {
-            // The old bytes may be plaintext.
-            let head = old.as_ref().map(|old| Sha256::digest(&old[..old.len().min(HEAD_LEN)]));
-            let head = inputs.bytes(head.as_ref().map(|head| &head[..]));
-            let found = format!("sha256(substring({} FOR {HEAD_LEN}))", self.bytes());
+            // Other bytes may be plaintext, which even a hash would give away.
+            let sealed = old.as_deref().filter(|old| old.starts_with(RAW_MARKER));
+            let head = inputs.bytes(sealed.map(|old| &old[..old.len().min(HEAD_LEN)]));
+            let start = format!("substring({} FOR {HEAD_LEN})", self.bytes());
+            let marker = format!("position(decode('{HEX_MARKER}', 'hex') IN {start})");
+            let found = format!("CASE WHEN {marker} = 1 THEN {start} END");
             format!("{found} IS NOT DISTINCT FROM {head}")
         };
         let (new, is_whole) = inputs.bytes_and_check(new.as_deref(), &self.bytes());

@@ -117,7 +117,8 @@ pub trait Database: Send + Sync {
     /// applies, it has the rights of [`Database::get`]. By default, it calls `write`.
     ///
     /// It may also write if the row is absent, or begins with the same [`HEAD_LEN`](crate::data_keys::HEAD_LEN) bytes
-    /// as its old ones. Those name the DEK, and so the tenant.
+    /// as its old ones. Those name the DEK, and so the tenant. A row that is not sealed belongs to no tenant, so it may
+    /// count as absent. Keep such old bytes, and their hash, out of a query's text.
     ///
     /// # Examples
     ///

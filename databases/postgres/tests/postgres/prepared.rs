@@ -38,6 +38,25 @@ async fn no_text_depends_on_an_id_or_a_value() {
 }
 
 #[tokio::test]
+async fn without_them_a_tenants_put_tells_nothing_of_the_plaintext_that_it_replaces() {
+    let site = Site::new(
+        "INSERT INTO secrets VALUES ('a', 'hunter2'); CREATE TABLE seen (query text);
+        CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS
+            'BEGIN INSERT INTO seen VALUES (current_query()); RETURN NEW; END';
+        CREATE TRIGGER note BEFORE UPDATE ON secrets FOR EACH ROW EXECUTE FUNCTION note()",
+    )
+    .await;
+    let keys = site.node().await;
+    keys.create_tenant("acme").await.unwrap();
+    keys.tenant("acme").put("secrets", "a", b"new").await.unwrap();
+    let found = site.psql(
+        "SELECT strpos(query, encode('hunter2', 'hex')), strpos(query, encode(sha256('hunter2'), 'hex')) FROM seen",
+    );
+    assert_eq!(found.trim(), "0|0");
+    assert_eq!(keys.tenant("acme").get("secrets", "a").await.unwrap().unwrap().expose(), b"new");
+}
+
+#[tokio::test]
 async fn a_trigger_that_cuts_a_value_fails_the_put() {
     let site = Site::new(
         "CREATE FUNCTION cut() RETURNS trigger LANGUAGE plpgsql AS
