@@ -18,6 +18,10 @@ pub(crate) struct Link {
     /// This counts down with each new connection. The one that takes it to 0 breaks in place of its second reply,
     /// which is that to a key command.
     pub(crate) lose_reply: AtomicU64,
+    /// A reply was lost in that way.
+    pub(crate) has_lost: AtomicBool,
+    /// While this and `has_lost` are set, new connections break at once, so the caller cannot ask for that reply again.
+    pub(crate) stays_down: AtomicBool,
     free_at: Mutex<Option<Instant>>,
     silenced: Mutex<Vec<TcpStream>>,
 }
@@ -37,6 +41,9 @@ impl Link {
     }
 
     fn join(self: &Arc<Self>, caller: TcpStream, node: TcpStream) {
+        if self.stays_down.load(SeqCst) && self.has_lost.load(SeqCst) {
+            return;
+        }
         let loses = self.lose_reply.fetch_update(SeqCst, SeqCst, |it| it.checked_sub(1)) == Ok(1);
         // In TLS 1.3, the node's first bytes after the caller's second turn are its first reply.
         let (turns, is_dead) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
@@ -59,7 +66,8 @@ impl Link {
                     if is_inward {
                         link.carry(len as u64);
                     }
-                    let is_lost = loses && turns.load(SeqCst) > 5;
+                    let is_lost = loses && len > 0 && turns.load(SeqCst) > 5;
+                    link.has_lost.fetch_or(is_lost, SeqCst);
                     if len == 0 || is_lost || to.write_all(&buffer[..len]).is_err() {
                         return drop(to.shutdown(Shutdown::Both));
                     }

@@ -103,21 +103,25 @@ fn a_joiner_gets_100_mib_at_40_mbits_also_if_the_link_goes_silent() {
 
 #[test]
 #[ignore = "nemesis: it loses each reply of a key change in turn"]
-fn a_key_change_whose_reply_is_lost_is_reported_and_can_be_repeated() {
-    let (mut cluster, mut applied_unseen) = (Cluster::of(3), 0);
-    for lost in 1..=4 {
+fn a_lost_reply_to_a_key_change_is_fetched_again_or_the_change_can_be_repeated() {
+    let (mut cluster, mut fetched_again, mut applied_unseen) = (Cluster::of(3), 0, 0);
+    for (lost, stays_down) in (1..=4).flat_map(|lost| [(lost, false), (lost, true)]) {
         let ([leader, follower, _], key) = (cluster.by_role(), cluster.new_key());
         let rotate = format!("rotate {key} {}", cluster.only(follower));
-        cluster.links[&leader].lose_reply.store(lost, SeqCst);
+        let link = cluster.links[&leader].clone();
+        link.stays_down.store(stays_down, SeqCst);
+        link.lose_reply.store(lost, SeqCst);
         let is_reported = cluster.run(&rotate).is_some();
-        cluster.links[&leader].lose_reply.store(0, SeqCst);
+        link.lose_reply.store(0, SeqCst);
+        let has_lost = link.has_lost.swap(false, SeqCst);
         let is_applied = cluster.repeat("duties").contains("confirm FILE");
-        assert!(is_applied || !is_reported);
+        assert!(if is_reported { is_applied } else { stays_down });
+        fetched_again += u32::from(has_lost && !stays_down);
         applied_unseen += u32::from(is_applied && !is_reported);
         cluster.repeat(&rotate);
         assert_eq!(cluster.do_duties(|_, _| ()), ["confirm FILE"]);
     }
-    assert!(applied_unseen > 0);
+    assert!(fetched_again > 0 && applied_unseen > 0, "{fetched_again}, {applied_unseen}");
     (1..=3).for_each(|id| cluster.kill(id));
     (1..=3).for_each(|id| cluster.start(id));
     cluster.verify();
