@@ -45,6 +45,7 @@ use super::problem::Problem;
 ///
 /// [`Alert::Stopped`]: crate::Alert::Stopped
 /// [`Alert::Shortage`]: crate::Alert::Shortage
+/// [`Alert::OldRowKey`]: crate::Alert::OldRowKey
 /// [`Alert::EntriesRefused`]: crate::Alert::EntriesRefused
 /// [`Alert::Unlocked`]: crate::Alert::Unlocked
 /// [`Alert::Waiting`]: crate::Alert::Waiting
