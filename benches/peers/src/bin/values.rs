@@ -1,17 +1,24 @@
 //! `DataKeys` values, one at a time and in batches, beside dryoc, `chacha20poly1305` and two of ring's ciphers.
+//! Then cells, a state machine's rows and streams, beside dryoc's values.
 //!
 //! Every side builds its AAD, draws its nonces from the system and allocates its output. No peer wipes that output.
 
 use std::hint::black_box;
+use std::sync::Arc;
 use std::time::Instant;
 
 use chacha20poly1305::{AeadInOut, KeyInit, XChaCha20Poly1305};
 use dryoc::classic::crypto_aead_xchacha20poly1305_ietf as dryocs;
-use nodeseal::{DataKeys, UnlockKey};
+use nodeseal::fs::SimFs;
+use nodeseal::keyring::Location;
+use nodeseal::seal::SealedCell;
+use nodeseal::{DataKeys, Identity, Keyring, Protector, UnlockKey};
 use ring::aead::{AES_256_GCM, Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 
 const TABLE: &str = "secrets";
 const ROW: &[u8] = b"db-password";
+const STREAM: &str = "state@m1";
+const SIZES: [usize; 5] = [64, 256, 1 << 10, 4 << 10, 64 << 10];
 /// The number of values in a turn, and in a batch.
 const BATCH: usize = 32;
 const ROUNDS: usize = 301;
@@ -99,18 +106,15 @@ fn compare(path: &str, size: usize, sides: &[&dyn Fn()]) {
     println!();
 }
 
-fn main() -> nodeseal::Result<()> {
-    let key = UnlockKey::generate()?;
-    let keys = DataKeys::unlock(&DataKeys::create("prod", &[TABLE], &key)?, "prod", &key)?;
+fn values(keys: &DataKeys) {
     let chacha = XChaCha20Poly1305::new(&[1; 32].into());
     let [ring, aes] = [&CHACHA20_POLY1305, &AES_256_GCM]
         .map(|cipher| LessSafeKey::new(UnboundKey::new(cipher, &[1; 32]).expect("a key")));
-    println!("{}: {}\n", nodeseal::hazmat::kernel(), nodeseal::hazmat::kernel_reason());
     println!(
         "| | bytes | µs | dryoc | chacha20poly1305 | ring's ChaCha20-Poly1305 | ring's AES-GCM | single seals |"
     );
     println!("|{}", "---|".repeat(8));
-    for size in [64, 256, 1 << 10, 4 << 10, 64 << 10] {
+    for size in SIZES {
         let value = vec![7; size];
         let ours = || keys.seal(TABLE, black_box(ROW), &value).expect("sealed");
         let chachas = || {
@@ -153,5 +157,53 @@ fn main() -> nodeseal::Result<()> {
         ];
         compare("open", size, &sides);
     }
+}
+
+/// Compares the other ways to seal one value.
+fn others(keys: &DataKeys) -> nodeseal::Result<()> {
+    let place = Location::on(Arc::new(SimFs::new()), "/keys");
+    let keyring = Keyring::create(place, &Identity::new("prod", "m1")?, Protector::none(), &[])?;
+    keyring.manage_rows();
+    let (cells, rows) = (keyring.keyspace("state")?.cells(), keyring.row_keys());
+    println!("\n| | bytes | µs | dryoc |\n|---|---|---|---|");
+    for size in SIZES {
+        let value = vec![7; size];
+        let cell = || cells.seal(TABLE, black_box(ROW), &value).expect("sealed");
+        let row = || rows.seal(TABLE, black_box(ROW), &value).expect("sealed");
+        let stream = || {
+            let mut sealed = Vec::with_capacity(size + 256);
+            keys.seal_stream(STREAM, &mut sealed, |out| out.write_all(&value)).expect("sealed");
+            sealed
+        };
+        let peer = turn(|| dryoc_seal(&value));
+        let durable_cells =
+            || [(); BATCH].map(|()| cell()).into_iter().for_each(SealedCell::durable);
+        compare("seal a cell", size, &[&durable_cells, &peer]);
+        compare("seal a row", size, &[&turn(row), &peer]);
+        compare("seal a stream", size, &[&turn(stream), &peer]);
+
+        let (cell, row, stream, theirs) = (cell(), row(), stream(), dryoc_seal(&value));
+        let open_cell = || cells.open(TABLE, black_box(ROW), cell.bytes()).expect("opened");
+        let open_row = || rows.open(TABLE, black_box(ROW), &row).expect("opened");
+        let open_stream = || {
+            let mut value = Vec::with_capacity(size);
+            keys.open_stream(STREAM, &stream[..], |input| input.read_to_end(&mut value))
+                .expect("opened");
+            value
+        };
+        let peer = turn(|| dryoc_open(&theirs));
+        compare("open a cell", size, &[&turn(open_cell), &peer]);
+        compare("open a row", size, &[&turn(open_row), &peer]);
+        compare("open a stream", size, &[&turn(open_stream), &peer]);
+        cell.durable();
+    }
     Ok(())
+}
+
+fn main() -> nodeseal::Result<()> {
+    let key = UnlockKey::generate()?;
+    let keys = DataKeys::unlock(&DataKeys::create("prod", &[TABLE, STREAM], &key)?, "prod", &key)?;
+    println!("{}: {}\n", nodeseal::hazmat::kernel(), nodeseal::hazmat::kernel_reason());
+    values(&keys);
+    others(&keys)
 }
