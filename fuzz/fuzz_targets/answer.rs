@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, Mutex};
 
 use libfuzzer_sys::fuzz_target;
 use nodeseal::fs::SimFs;
@@ -40,8 +40,16 @@ impl Transport<Types> for Nowhere {
     }
 }
 
-/// The store stays between inputs, because its threads take seconds to end. No request changes it.
-static STORE: LazyLock<Store> = LazyLock::new(|| store().expect("nothing fails on this disk"));
+/// Returns a store that serves 1,000 inputs. No request changes it, and its threads take seconds to end. But its
+/// simulated disk never frees a replaced file.
+fn shared_store() -> nodeseal::Result<Store> {
+    static CLONES: Mutex<Vec<Store>> = Mutex::new(Vec::new());
+    let mut clones = CLONES.lock().expect("a panic ends the run");
+    if clones.is_empty() {
+        clones.resize(1000, store()?);
+    }
+    Ok(clones.swap_remove(0))
+}
 
 fn store() -> nodeseal::Result<Store> {
     let disk = Arc::new(SimFs::new());
@@ -53,7 +61,7 @@ fn store() -> nodeseal::Result<Store> {
 }
 
 async fn node() -> Result<Manager<Types, Network<Nowhere>>, Box<dyn std::error::Error>> {
-    let log = LogStore::new(STORE.clone())?;
+    let log = LogStore::new(shared_store()?)?;
     let machine = StateMachine::start(&log, "/audit").await?;
     let (replica, network) = (machine.replica().clone(), Network::new(Nowhere));
     let raft = Raft::new(2, config().into(), network.clone(), log, machine).await?;
