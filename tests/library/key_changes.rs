@@ -149,7 +149,7 @@ fn the_unlock_key_changes_only_to_one_that_the_operator_has() {
     assert_eq!(node.opens([&first, &second, &third]), [true, false, true]);
     node.change(&KeyIntent::confirm(&third));
     assert_eq!(node.opens([&first, &third]), [false, true]);
-    node.change(&KeyIntent::unlock());
+    node.change(&KeyIntent::remove_lock());
     assert_eq!(node.stolen(None).len(), 1);
 }
 
@@ -303,7 +303,7 @@ fn dropping_a_recovery_key_declines_unless_it_has_leaked_or_the_lock_goes_with_i
         assert_eq!(node.asks_for_recovery_key(), asks);
     }
     node.enroll_new(&key);
-    node.change(&KeyIntent::unlock());
+    node.change(&KeyIntent::remove_lock());
     assert!(!node.asks_for_recovery_key());
     node.change(&KeyIntent::lock(&second));
     assert!(node.asks_for_recovery_key());
@@ -377,7 +377,7 @@ fn a_leaked_unlock_key_does_not_come_back() {
     }
     let by_hand = Request::set_lock(node.record().with_key(&leaked).unwrap());
     assert_eq!(node.guarded(&by_hand), KeyRefusal::LeakedKey);
-    node.change(&KeyIntent::unlock());
+    node.change(&KeyIntent::remove_lock());
     assert_eq!(node.refused(&KeyIntent::lock(&leaked)), KeyRefusal::LeakedKey);
 }
 
@@ -405,7 +405,7 @@ fn a_retired_unlock_key_does_not_come_back() {
         }
         let by_hand = Request::set_lock(node.record().with_key(&first).unwrap());
         assert_eq!(node.guarded(&by_hand), KeyRefusal::RetiredKey);
-        node.change(&KeyIntent::unlock());
+        node.change(&KeyIntent::remove_lock());
         assert_eq!(node.refused(&KeyIntent::lock(&second)), KeyRefusal::RetiredKey);
         assert_eq!(node.opens([&first, &second]), [false, false]);
     }
@@ -578,7 +578,7 @@ fn an_interrupted_change_that_was_taken_back_is_made_again_unless_its_key_is_ret
         node.change(&back);
     };
     let (lock, rotate) = (KeyIntent::lock(&retired), KeyIntent::rotate(&second));
-    take_back(&lock, KeyIntent::unlock());
+    take_back(&lock, KeyIntent::remove_lock());
     assert_eq!(node.refused(&lock), KeyRefusal::RetiredKey);
     node.change(&KeyIntent::lock(&first));
     take_back(&rotate, KeyIntent::withdraw(&first));

@@ -71,7 +71,7 @@ impl KeyIntent {
     }
 
     /// Turns the lock off, and removes the recovery key. Anyone who can read a manager's disk then has every secret.
-    pub fn unlock() -> Self {
+    pub fn remove_lock() -> Self {
         Self::of(Goal::Unlock)
     }
 

@@ -39,7 +39,7 @@ pub(super) fn unlock(session: &mut Session, was_open: bool) -> Result<ExitCode> 
     }
     let had_recovery = session.had_recovery || has(session, LockRecord::has_recovery);
     let names = methods::names(session);
-    methods::removing(session, &names, |session| change(session, &KeyIntent::unlock()))?;
+    methods::removing(session, &names, |session| change(session, &KeyIntent::remove_lock()))?;
     if had_recovery {
         tell!(
             "the recovery key was removed: after the next `lock`, enroll a new one, because the \

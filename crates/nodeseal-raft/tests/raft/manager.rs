@@ -68,7 +68,7 @@ async fn only_a_sync_without_a_leader_outlasts_the_deadline() {
         assert!(matches!(synced, Err(ManagerError::OutcomeUnknown)), "{synced:?}");
     }
     // A new node joins first, in the maintenance.
-    let (deposed, intent) = (on(Stuck::Deposed(0.into())), KeyIntent::unlock());
+    let (deposed, intent) = (on(Stuck::Deposed(0.into())), KeyIntent::remove_lock());
     let changed = deposed.change_keys("alice", &intent).await;
     assert!(matches!(changed, Err(ManagerError::OutcomeUnknown)), "{changed:?}");
     // The pauses between these attempts are longer than the deadline.

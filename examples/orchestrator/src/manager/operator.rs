@@ -37,7 +37,7 @@ impl Running {
             }
             Call::Autolock { unlock_key } => {
                 let key = unlock_key.map(UnlockKey::from_text).transpose()?;
-                let intent = key.as_ref().map_or_else(KeyIntent::unlock, KeyIntent::lock);
+                let intent = key.as_ref().map_or_else(KeyIntent::remove_lock, KeyIntent::lock);
                 self.change_keys(by, &intent).await?;
             }
             Call::NewUnlockKey { unlock_key, leaked } => {
