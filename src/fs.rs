@@ -253,17 +253,13 @@ pub trait Fs: fmt::Debug + Send + Sync {
         Ok(false)
     }
 
-    /// Returns the bytes that are free on the file system of `dir`, or `None` if that is unknown, as by default. A raft
-    /// manager purges its log before they run out, so a file system that wraps another should forward this method.
-    /// [`RealFs`] knows them on Linux, with the feature `cluster`.
+    /// Returns the bytes that are free on the file system of `dir`, or `None` if that is unknown. A raft manager purges
+    /// its log before they run out. [`RealFs`] knows them on Linux, with the feature `cluster`.
     ///
     /// # Errors
     ///
     /// Returns any I/O error.
-    fn available(&self, dir: &Path) -> io::Result<Option<u64>> {
-        let _ = dir;
-        Ok(None)
-    }
+    fn available(&self, dir: &Path) -> io::Result<Option<u64>>;
 
     /// Opens a directory so that it can be polled for name changes. Returns `None` if the file
     /// system does not support this.
@@ -439,15 +435,13 @@ pub trait File: fmt::Debug + Send + Sync {
     }
 
     /// Drops what the system has cached of a synced file, so that reads show what the disk holds. After a failed sync,
-    /// the two may differ. A file that wraps another should forward this method: without it, a store does not open on a
-    /// disk that is too full to overwrite a block. It also trusts a rewrite on a full disk, which ext4 may not have stored.
+    /// the two may differ. Where this is not supported, a store does not open on a disk that is too full to overwrite a
+    /// block. It also trusts a rewrite on a full disk, which ext4 may not have stored.
     ///
     /// # Errors
     ///
-    /// Fails with `Unsupported` by default, and outside Linux. Otherwise returns any I/O error.
-    fn drop_cache(&self) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
+    /// Fails with `Unsupported` where it is not provided, as outside Linux, or any other I/O error.
+    fn drop_cache(&self) -> io::Result<()>;
 
     /// Copies the owner of `other` to this file, and also the mode if `other` is a file. This lets
     /// root replace a file that another user's process reads. If the group cannot be set, it gets no rights.

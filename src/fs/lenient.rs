@@ -67,6 +67,10 @@ impl<F> Lenient<F> {
 }
 
 impl<F: Deref<Target: Fs> + Debug + Send + Sync> Fs for Lenient<F> {
+    fn available(&self, dir: &Path) -> io::Result<Option<u64>> {
+        self.fs.available(dir)
+    }
+
     fn open_read(&self, path: &Path) -> io::Result<Box<dyn File>> {
         let failures = self.failures.clone();
         match self.fs.open_read(path) {
@@ -151,6 +155,10 @@ struct LenientFile {
 }
 
 impl File for LenientFile {
+    fn drop_cache(&self) -> io::Result<()> {
+        self.file.drop_cache()
+    }
+
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut read = self.file.read_at(buf, offset);
         let mut block = buf;
@@ -205,6 +213,10 @@ mod tests {
     struct Scratched;
 
     impl File for Scratched {
+        fn drop_cache(&self) -> io::Result<()> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+
         fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
             if offset < 2 * BLOCK && offset + wide(buf.len()) > BLOCK {
                 return Err(io::Error::from_raw_os_error(libc::EIO));

@@ -54,6 +54,11 @@ impl Fs for RealFs {
         Ok((it.f_blocks > 0).then(|| it.f_bavail.saturating_mul(it.f_frsize)))
     }
 
+    #[cfg(not(all(target_os = "linux", feature = "cluster")))]
+    fn available(&self, _: &Path) -> io::Result<Option<u64>> {
+        Ok(None)
+    }
+
     fn create_new(&self, path: &Path) -> io::Result<Box<dyn File>> {
         Ok(Box::new(RealFile(create_new(path)?)))
     }
@@ -309,6 +314,11 @@ impl File for RealFile {
     #[cfg(target_os = "linux")]
     fn drop_cache(&self) -> io::Result<()> {
         super::cache::drop_pages(&self.0)
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    fn drop_cache(&self) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     fn sync_data(&self) -> io::Result<()> {

@@ -275,6 +275,10 @@ impl SimFs {
 }
 
 impl Fs for SimFs {
+    fn available(&self, _: &Path) -> io::Result<Option<u64>> {
+        Ok(None)
+    }
+
     fn create_new(&self, path: &Path) -> io::Result<Box<dyn File>> {
         let inode = self.operation(|disk| disk.create(path, Node::file(b"")))?;
         Ok(Box::new(SimFile { fs: self.clone(), inode, writable: true }))

@@ -13,6 +13,7 @@ macro_rules! forward {
     ($disk:tt.list) => { forward!($disk.list(dir) -> Vec<std::ffi::OsString>); };
     ($disk:tt.try_lock) => { forward!($disk.try_lock(path) -> Option<Box<dyn $crate::fs::Lock>>); };
     ($disk:tt.try_lock_open) => { forward!($disk.try_lock_open(path) -> Option<Box<dyn $crate::fs::Lock>>); };
+    ($disk:tt.available) => { forward!($disk.available(dir) -> Option<u64>); };
     ($disk:tt.id_of) => { forward!($disk.id_of(path) -> Option<$crate::fs::FileId>); };
     ($disk:tt.$name:ident($($path:ident),+) -> $result:ty) => {
         fn $name(&self, $($path: &std::path::Path),+) -> std::io::Result<$result> {

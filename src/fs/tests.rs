@@ -47,6 +47,10 @@ fn an_interrupted_read_continues_and_a_failed_one_does_not() {
 struct Reluctant(Box<dyn File>);
 
 impl File for Reluctant {
+    fn drop_cache(&self) -> io::Result<()> {
+        self.0.drop_cache()
+    }
+
     fn len(&self) -> io::Result<u64> {
         self.0.len().map(|len| len + 5)
     }
@@ -69,7 +73,7 @@ impl File for Reluctant {
 struct ReluctantFs(SimFs);
 
 impl Fs for ReluctantFs {
-    forward!(0: create_new, open_write, rename, remove, sync_dir, create_dir, list, try_lock);
+    forward!(0: create_new, open_write, rename, remove, sync_dir, create_dir, list, available, try_lock);
 
     fn open_read(&self, path: &Path) -> io::Result<Box<dyn File>> {
         Ok(Box::new(Reluctant(self.0.open_read(path)?)))

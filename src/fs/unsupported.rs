@@ -24,6 +24,10 @@ fn refuse<T>() -> io::Result<T> {
 }
 
 impl Fs for RealFs {
+    fn available(&self, _: &Path) -> io::Result<Option<u64>> {
+        refuse()
+    }
+
     fn create_new(&self, _: &Path) -> io::Result<Box<dyn File>> {
         refuse()
     }

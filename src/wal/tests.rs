@@ -57,6 +57,10 @@ fn a_write_may_be_torn_within_the_head_of_a_record() {
 struct Sparse(u64);
 
 impl File for Sparse {
+    fn drop_cache(&self) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     fn len(&self) -> io::Result<u64> {
         Ok(1 << 40)
     }

@@ -117,6 +117,7 @@ impl Fs for Failing {
     }
 
     pass_on! {
+        available(dir) -> Option<u64>;
         create_new(path) -> Box<dyn File>;
         open_write(path) -> Box<dyn File>;
         rename(from, to) -> ();

@@ -52,6 +52,10 @@ impl Hooked {
 }
 
 impl Fs for Hooked {
+    fn available(&self, dir: &Path) -> io::Result<Option<u64>> {
+        self.disk.available(dir)
+    }
+
     fn create_new(&self, path: &Path) -> io::Result<Box<dyn File>> {
         self.file(self.named().create_new(path))
     }

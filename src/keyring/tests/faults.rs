@@ -71,7 +71,7 @@ fn an_anchor_that_cannot_be_opened_is_not_created_again() {
 struct Starved(RealFs, std::sync::OnceLock<()>);
 
 impl Fs for Starved {
-    forward!(0: create_new, open_read, open_write, rename, remove, create_dir, list, try_lock);
+    forward!(0: create_new, open_read, open_write, rename, remove, create_dir, list, available, try_lock);
 
     fn open_dir(&self, dir: &Path) -> std::io::Result<Option<Box<dyn crate::fs::Dir>>> {
         self.0.open_dir(dir)

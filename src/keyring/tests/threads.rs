@@ -101,7 +101,7 @@ struct Watched {
 }
 
 impl Fs for Watched {
-    forward!(disk: create_new, open_read, open_write, rename, remove, create_dir, list, try_lock);
+    forward!(disk: create_new, open_read, open_write, rename, remove, create_dir, list, available, try_lock);
 
     #[expect(clippy::unwrap_in_result, reason = "what does not seal fails the test")]
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {

@@ -133,7 +133,7 @@ impl fmt::Debug for Faulty {
 }
 
 impl Fs for Faulty {
-    forward!(disk: remove, create_dir, list, try_lock, id_of);
+    forward!(disk: remove, create_dir, list, available, try_lock, id_of);
 
     fn create_new(&self, path: &Path) -> io::Result<Box<dyn File>> {
         self.ask("create", path)?;

@@ -55,7 +55,7 @@ impl fmt::Debug for Gate {
 }
 
 impl Fs for Gate {
-    forward!(disk: rename, remove, create_dir, list, try_lock, id_of);
+    forward!(disk: rename, remove, create_dir, list, available, try_lock, id_of);
 
     fn create_new(&self, path: &Path) -> io::Result<Box<dyn File>> {
         self.disk.create_new(path).map(|file| self.file(path, file))
@@ -80,6 +80,10 @@ struct GatedFile {
 }
 
 impl File for GatedFile {
+    fn drop_cache(&self) -> io::Result<()> {
+        self.file.drop_cache()
+    }
+
     fn id(&self) -> io::Result<Option<FileId>> {
         self.file.id()
     }

@@ -20,6 +20,10 @@ impl Bytes {
 }
 
 impl File for Bytes {
+    fn drop_cache(&self) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     fn len(&self) -> io::Result<u64> {
         Ok(wide(self.0.len()))
     }

@@ -25,6 +25,7 @@ macro_rules! forward {
 
 impl Fs for Portable {
     forward! {
+        available(dir) -> Option<u64>;
         create_new(path) -> Box<dyn File>;
         open_read(path) -> Box<dyn File>;
         open_write(path) -> Box<dyn File>;

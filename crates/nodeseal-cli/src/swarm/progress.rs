@@ -152,6 +152,10 @@ impl Metered {
 }
 
 impl Fs for Metered {
+    fn available(&self, dir: &Path) -> io::Result<Option<u64>> {
+        self.fs.available(dir)
+    }
+
     fn create_new(&self, path: &Path) -> io::Result<Box<dyn File>> {
         self.fs.create_new(path).map(|file| self.meter(path, file))
     }

@@ -141,7 +141,7 @@ fn the_search_fails_if_directories_are_not_synced() {
             Ok(())
         }
 
-        forward!(0: create_new, open_read, open_write, rename, remove, create_dir, list, try_lock);
+        forward!(0: create_new, open_read, open_write, rename, remove, create_dir, list, available, try_lock);
     }
     search(|disk| Arc::new(Careless(disk.clone())), SAMPLE);
 }

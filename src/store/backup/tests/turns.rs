@@ -15,7 +15,7 @@ fn of_two_stores_that_race_for_a_path_one_is_refused() {
     #[derive(Debug)]
     struct Racing(SimFs, AtomicU64, AtomicBool);
     impl Fs for Racing {
-        forward!(0: create_new, open_read, open_write, remove, sync_dir, create_dir, list, id_of);
+        forward!(0: create_new, open_read, open_write, remove, sync_dir, create_dir, list, available, id_of);
 
         fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
             let lock = self.0.try_lock(path)?;
@@ -63,7 +63,7 @@ fn store_on(fs: impl Fs + 'static) -> Store {
 struct Refusing(SimFs, fn() -> io::Error);
 
 impl Fs for Refusing {
-    forward!(0: create_new, open_read, open_write, rename, remove, sync_dir, create_dir, list, id_of);
+    forward!(0: create_new, open_read, open_write, rename, remove, sync_dir, create_dir, list, available, id_of);
 
     fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
         if path == Path::new(LOCK) { Err(self.1()) } else { self.0.try_lock(path) }

@@ -17,6 +17,10 @@ struct Flipping {
 struct FlippingFile(Box<dyn File>);
 
 impl File for FlippingFile {
+    fn drop_cache(&self) -> io::Result<()> {
+        self.0.drop_cache()
+    }
+
     fn len(&self) -> io::Result<u64> {
         self.0.len()
     }
@@ -43,7 +47,7 @@ impl File for FlippingFile {
 }
 
 impl Fs for Flipping {
-    forward!(disk: open_read, open_write, rename, remove, sync_dir, create_dir, list, try_lock, try_lock_open);
+    forward!(disk: open_read, open_write, rename, remove, sync_dir, create_dir, list, available, try_lock, try_lock_open);
 
     fn create_new(&self, path: &Path) -> io::Result<Box<dyn File>> {
         let file = self.disk.create_new(path)?;

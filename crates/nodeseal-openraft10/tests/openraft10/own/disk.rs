@@ -111,6 +111,9 @@ impl Open {
 }
 
 impl File for Open {
+    fn drop_cache(&self) -> io::Result<()> {
+        self.0.drop_cache()
+    }
     fn len(&self) -> io::Result<u64> {
         self.0.len()
     }

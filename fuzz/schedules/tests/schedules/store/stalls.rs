@@ -25,6 +25,8 @@ fn stall() {
 }
 
 impl Fs for Stalling {
+fn available(&self, dir: &Path) -> io::Result<Option<u64>> { self.disk.available(dir) }
+
     fn open_read(&self, path: &Path) -> io::Result<Box<dyn File>> {
         stall();
         self.disk.open_read(path)
