@@ -288,18 +288,6 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         self.shared.backup_alone(path).await
     }
 
-    /// Calls [`Manager::backup`], which saves no attachments either.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Manager::backup`].
-    pub async fn backup_without_attachments(
-        &self,
-        path: impl Into<PathBuf>,
-    ) -> Result<BackupInfo, ManagerError> {
-        self.backup(path).await
-    }
-
     /// Stops openraft and the maintenance, and records the audit file's position. The locks of the store, the key file
     /// and the audit file are released soon afterward. Opening them
     /// again in this process [waits for that](nodeseal_raft::Log).

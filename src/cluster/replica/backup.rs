@@ -67,25 +67,6 @@ impl<L> Replica<L> {
         }
     }
 
-    /// Calls [`Replica::backup`], which saves no attachments either.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Replica::backup`].
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// # fn save<L>(replica: &nodeseal::cluster::Replica<L>) -> nodeseal::Result<()> {
-    /// let info = replica.backup_without_attachments("/backups/m1.backup")?;
-    /// println!("saved up to entry {}", info.index);
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn backup_without_attachments(&self, path: impl AsRef<Path>) -> Result<BackupInfo> {
-        self.backup(path)
-    }
-
     fn storage_id(&self) -> Result<KeyspaceId> {
         let held = self.keyring.attachment(STORAGE_ID);
         if let Some(id) = held.and_then(|bytes| bytes.expose().try_into().ok()) {

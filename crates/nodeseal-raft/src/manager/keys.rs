@@ -167,18 +167,6 @@ impl<E: Consensus> Manager<E> {
             .run(move |replica| with_term(&store, || replica.back_up_member(&store, &path)));
         Ok(written.await?.map_err(io_error)?)
     }
-
-    /// Calls [`Manager::backup`], which saves no attachments either.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Manager::backup`].
-    pub async fn backup_without_attachments(
-        &self,
-        path: impl Into<PathBuf>,
-    ) -> Result<BackupInfo, ManagerError> {
-        self.backup(path).await
-    }
 }
 
 /// Turns a refusal of the maintenance into a failure. It would tell the caller that the keys have not changed.

@@ -34,7 +34,6 @@ pub trait Node: Send + Sync {
     fn change(&self, intent: &KeyIntent) -> Done;
     fn left(&self) -> Done<Vec<Duty>>;
     fn back_up(&self) -> Done;
-    fn back_up_without_attachments(&self) -> Done;
     fn back_up_alone(&self);
 }
 
@@ -245,10 +244,6 @@ macro_rules! engine {
 
             fn back_up(&self) -> Done {
                 wait(self.backup(BACKUP)).map(drop)
-            }
-
-            fn back_up_without_attachments(&self) -> Done {
-                wait(self.backup_without_attachments(BACKUP)).map(drop)
             }
 
             fn back_up_alone(&self) {

@@ -198,8 +198,6 @@ fn no_backup_has_a_key_that_outlives_it() {
         let mut group = Group::new(setup, 1);
         let saved = |group: &Group| open(&group.disks[&1].after_kill(), &group.keys[0]);
         group.on(1, |node| node.back_up());
-        assert!(saved(&group).keyring().status().attachments.is_empty());
-        group.on(1, |node| node.back_up_without_attachments());
         let backup = saved(&group);
         assert!(backup.keyring().status().attachments.is_empty());
         restore(&mut group, backup);
