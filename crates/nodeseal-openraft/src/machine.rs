@@ -20,24 +20,7 @@ use crate::{LogStore, Snapshots};
 /// `R = `[`ClusterOutcome`] and `SnapshotData = `[`SnapshotData`]; the other types are
 /// unconstrained. Its snapshots are in the log's store.
 ///
-/// [`Manager::open`](crate::Manager::open) creates one.
-///
-/// # Examples
-///
-/// ```
-/// # use std::sync::Arc;
-/// # use nodeseal_openraft::*;
-/// # use openraft::{Config, RaftNetworkFactory};
-/// # openraft::declare_raft_types!(Types: D = ClusterCommand, R = ClusterOutcome, SnapshotData = SnapshotData);
-/// # async fn start(config: Arc<Config>, network: impl RaftNetworkFactory<Types>, store: nodeseal::Store)
-/// # -> Result<(), Box<dyn std::error::Error>> {
-/// let log = LogStore::<Types>::new(store)?;
-/// let machine = StateMachine::start(&log, "/var/lib/prod/audit.log").await?;
-/// let replica = machine.replica().clone(); // to read the cluster's state
-/// let raft = openraft::Raft::new(1, config, network, log, machine).await?;
-/// # Ok(())
-/// # }
-/// ```
+/// [`Manager::open`](crate::Manager::open) creates one, and has an example.
 pub struct StateMachine<C: RaftTypeConfig> {
     pub(crate) machine: Machine<C::NodeId, C::Node>,
 }
@@ -52,14 +35,14 @@ impl<C: RaftTypeConfig> StateMachine<C> {
     /// Starts from the snapshot in the store of `log`, or with an empty state. `audit` is the path
     /// of the node's audit file, which is created on first start.
     ///
-    /// # Errors
-    ///
-    /// Fails like [`Machine::start`].
+    /// It is public for tests: only a `Manager` keeps a client's key command out of the log.
+    #[doc(hidden)]
     pub async fn start(log: &LogStore<C>, audit: impl Into<PathBuf>) -> io::Result<Self> {
         Ok(Self { machine: Machine::start(log.shared(), audit).await? })
     }
 
     /// Returns the cluster's replica, which can be used concurrently with openraft.
+    #[doc(hidden)]
     #[must_use]
     pub const fn replica(&self) -> &AsyncReplica {
         self.machine.replica()

@@ -19,18 +19,6 @@ use crate::{LogStore, SnapshotBuilder, SnapshotData, Snapshots};
 /// [`Reply`] as `R`. Its snapshots are in the log's store, and its `SnapshotData` is [`SnapshotData`].
 ///
 /// [`Manager::open_with`](crate::Manager::open_with) creates one.
-///
-/// # Examples
-///
-/// ```
-/// # use nodeseal_openraft::{Application, LogStore, WithKeys};
-/// # async fn start<C: openraft::RaftTypeConfig>(store: nodeseal::Store, rows: impl Application) -> std::io::Result<()> {
-/// let log = LogStore::<C>::new(store)?;
-/// let machine = WithKeys::start(&log, "/var/lib/prod/audit.log", rows).await?; // for `Raft::new`
-/// let replica = machine.replica().clone(); // to read the cluster's state
-/// # Ok(())
-/// # }
-/// ```
 pub struct WithKeys<C: RaftTypeConfig, A> {
     pub(crate) machine: machine::WithKeys<C::NodeId, C::Node, A>,
 }
@@ -39,9 +27,8 @@ impl<C: RaftTypeConfig, A: Application> WithKeys<C, A> {
     /// Brings `application` and the cluster's keys to the same entry of `log`. `audit` is the path of the node's audit
     /// file, which is created on first start.
     ///
-    /// # Errors
-    ///
-    /// Fails like [`machine::WithKeys::start`].
+    /// It is public for tests: only a `Manager` keeps a client's key command out of the log.
+    #[doc(hidden)]
     pub async fn start(
         log: &LogStore<C>,
         audit: impl Into<PathBuf>,
@@ -53,6 +40,7 @@ impl<C: RaftTypeConfig, A: Application> WithKeys<C, A> {
     }
 
     /// Returns the cluster's replica, which can be used concurrently with openraft.
+    #[doc(hidden)]
     #[must_use]
     pub const fn replica(&self) -> &AsyncReplica {
         self.machine.replica()

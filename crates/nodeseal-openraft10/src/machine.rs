@@ -20,19 +20,7 @@ pub(crate) const TOGETHER: usize = 1024;
 /// The secrets of a cluster as openraft's state machine, for types with `D = `[`ClusterCommand`] and
 /// `R = `[`ClusterOutcome`]. Its snapshots are in the log's store, and its `SnapshotData` is [`Transfer`].
 ///
-/// [`Manager::open`](crate::Manager::open) creates one.
-///
-/// # Examples
-///
-/// ```
-/// # use nodeseal_openraft10::{LogStore, StateMachine, Types};
-/// # async fn start<C: Types>(store: nodeseal::Store) -> std::io::Result<()> {
-/// let log = LogStore::<C>::new(store)?;
-/// let machine = StateMachine::start(&log, "/var/lib/prod/audit.log").await?; // for `Raft::new`
-/// let replica = machine.replica().clone(); // to read the cluster's state
-/// # Ok(())
-/// # }
-/// ```
+/// [`Manager::open`](crate::Manager::open) creates one, and has an example.
 pub struct StateMachine<C: RaftTypeConfig> {
     pub(crate) machine: Machine<C::NodeId, C::Node>,
 }
@@ -47,14 +35,14 @@ impl<C: Types> StateMachine<C> {
     /// Starts from the snapshot in the store of `log`, or with an empty state. `audit` is the path
     /// of the node's audit file, which is created on first start.
     ///
-    /// # Errors
-    ///
-    /// Fails like [`Machine::start`].
+    /// It is public for tests: only a `Manager` keeps a client's key command out of the log.
+    #[doc(hidden)]
     pub async fn start(log: &LogStore<C>, audit: impl Into<PathBuf>) -> io::Result<Self> {
         Ok(Self { machine: Machine::start(log.shared(), audit).await? })
     }
 
     /// Returns the cluster's replica, which can be used concurrently with openraft.
+    #[doc(hidden)]
     #[must_use]
     pub const fn replica(&self) -> &AsyncReplica {
         self.machine.replica()

@@ -23,7 +23,7 @@ use crate::io_error;
 ///
 /// A command that was deserialized may come from a client. Under an adapter's `Manager`, only `write_as_leader` proposes
 /// one. After any other call, the leader logs a blank entry in its place, and the maintenance raises an
-/// [alert](nodeseal::Alert::KeyCommandDropped). If you start the engine yourself, nothing drops it: pass each client's command
+/// [alert](nodeseal::Alert::KeyCommandDropped). On another engine, pass each client's command
 /// through [`Manager::check_own`](crate::manager::Manager::check_own).
 #[derive(Clone, Default)]
 pub struct ClusterCommand(Arc<SecretBytes>, Origin);
@@ -52,8 +52,9 @@ impl ClusterCommand {
 
     /// Checks that this version of nodeseal can apply the command.
     ///
-    /// Do so before you propose a command that a manager has forwarded. Once it is committed, a node that cannot decode it
-    /// stops, and stops again at each start. This does not check who sent the command.
+    /// An adapter's `write_as_leader` calls it. On another engine, call it before you propose a command that a manager has
+    /// forwarded. Once such a command is committed, a node that cannot decode it stops, and stops again at each start. This
+    /// does not check who sent the command.
     ///
     /// # Errors
     ///

@@ -85,7 +85,8 @@ where
     ///
     /// # Errors
     ///
-    /// Fails like [`NodeDir::open`], [`LogStore::new`], [`StateMachine::start`] and [`Raft::new`](openraft::Raft::new).
+    /// Fails like [`NodeDir::open`], [`LogStore::new`], [`Machine::start`](nodeseal_raft::machine::Machine::start)
+    /// and [`Raft::new`](openraft::Raft::new).
     /// If the store has an [accepted loss](nodeseal::Store::accepted), run [`Rejoin`](crate::Rejoin) first.
     pub async fn open(
         id: C::NodeId,
