@@ -2,6 +2,7 @@
 
 mod elections;
 mod messages;
+mod released;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -1,5 +1,7 @@
 //! Opens what the wrapper of release 73893b2a stored. `tests/data/73893b2a/README.md` describes the fixture.
 
+mod sealed_rows;
+
 use nodeseal::cluster::{Cluster, KeyIntent};
 use nodeseal::id::NodeId;
 use nodeseal::secret::SecretKey;
