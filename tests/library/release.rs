@@ -13,6 +13,7 @@ mod keys;
 mod peers;
 #[cfg(feature = "cluster")]
 mod replica;
+mod row_keys;
 mod seal;
 mod shared_keys;
 mod store;

@@ -1,6 +1,7 @@
 //! Replicas of the release: their logs, snapshots and audit files.
 
 pub(super) mod contents;
+mod former_keys;
 mod messages;
 
 use std::collections::BTreeSet;
