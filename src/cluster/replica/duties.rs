@@ -132,7 +132,7 @@ impl<L> Replica<L> {
     ///
     /// Do the first, let the managers run their maintenance, and ask again: one duty can bring another. The work is
     /// done when the list is empty on every manager. A manager that joined from a snapshot after a leak does not know
-    /// which node cards and unlock keys have leaked. Unlike a raft adapter's `Manager::duties`, this call does not know of a
+    /// which node cards have leaked. Unlike a raft adapter's `Manager::duties`, this call does not know of a
     /// member that has never reported its keys.
     ///
     /// # Examples
