@@ -19,6 +19,13 @@ impl NodeDir {
         Self { has_manager: true, run, ..self.clone() }
     }
 
+    /// Returns the setting of [`NodeDir::migrating`]. It is public for `nodeseal-raft`.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_migrating(&self) -> bool {
+        self.is_migrating
+    }
+
     /// Records whether the manager hears from a leader, or leads a majority. It is public for `nodeseal-raft`.
     #[doc(hidden)]
     pub fn note_leader(&self, has: bool) {

@@ -3,24 +3,18 @@
 use core::fmt;
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
+use nodeseal::Keyring;
 use nodeseal::cluster::{
     BackupInfo, Cluster, Duty, Engine, KeyIntent, NotDispatched, Outcome, Replica, Request,
     Unopened,
 };
 use nodeseal::grant::{Assignment, NodeProgress};
 use nodeseal::id::NodeId;
-use nodeseal::{Keyring, Store};
-use nodeseal_raft::machine::{Application, AsyncReplica, Reply};
+use nodeseal_raft::machine::AsyncReplica;
 use nodeseal_raft::manager::{Manager as Shared, ManagerError};
-use openraft::network::RaftNetworkFactory;
-use openraft::{Config, Raft, RaftTypeConfig};
-
-use crate::entry::EntryData;
-use crate::snapshot::SnapshotData;
-use crate::{LogStore, WithKeys};
+use openraft::{Raft, RaftTypeConfig};
 
 mod engine;
 mod node;
@@ -40,8 +34,8 @@ pub use types::ClusterTypes;
 /// applied on this node when the call returns.
 ///
 /// A call whose command has no outcome within [a minute](Manager::with_deadline) fails with
-/// [`ManagerError::OutcomeUnknown`]. [`Manager::sync`], with which [`Manager::maintain`] begins, waits for a leader as
-/// long as it takes.
+/// [`ManagerError::OutcomeUnknown`]. Only [`Manager::maintain`] waits for a leader as long as it takes. While the node is
+/// [migrating](nodeseal::NodeDir::migrating), the calls that write a key command fail with [`ManagerError::Migrating`].
 ///
 /// # Examples
 ///
@@ -65,52 +59,6 @@ pub use types::ClusterTypes;
 /// ```
 pub struct Manager<C: RaftTypeConfig, F> {
     shared: Shared<Openraft<C, F>>,
-}
-
-impl<C, F> Manager<C, F>
-where
-    C: ClusterTypes + RaftTypeConfig<SnapshotData = SnapshotData>,
-    C::Entry: EntryData<C>,
-    F: RaftNetworkFactory<C> + Forward<C> + Clone,
-{
-    /// Starts the node `id` on a store that you have opened, with your own state machine inside a [`WithKeys`]. `audit` is
-    /// the path of the node's audit file, which is created on first start.
-    ///
-    /// It writes no key command by itself, so a cluster that is migrating uses it in place of [`Manager::open_with`]. Once all
-    /// members have migrated, restart with `open_with`, because this call leaves the following to you:
-    ///
-    /// - Call [`Manager::maintain`], but only once all members have migrated: at each start, after each change of the keys,
-    ///   periodically, and for [`Duty::Maintain`]. **Otherwise the node does not follow a new unlock key or a leak.**
-    /// - Watch openraft and [`Manager::duties`]. This manager raises no alert, and [`NodeDir::health`](nodeseal::NodeDir::health)
-    ///   does not see it.
-    /// - Give the disk room for `max_in_snapshot_log_to_keep` entries and those between two snapshots, because only their number
-    ///   bounds the log. A full disk stops the node.
-    /// - Rotate the DEK by age, test the providers and raise the anchor, unless the store came from
-    ///   [`NodeDir::open`](nodeseal::NodeDir::open).
-    ///
-    /// Only openraft may use the store. If [`Store::accepted`] is not empty, run [`Rejoin`](crate::Rejoin) first.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`LogStore::new`], [`WithKeys::start`] and [`Raft::new`].
-    pub async fn start_with<A: Application>(
-        id: C::NodeId,
-        config: Arc<Config>,
-        network: F,
-        store: Store,
-        audit: impl Into<PathBuf>,
-        application: A,
-    ) -> io::Result<Self>
-    where
-        C: RaftTypeConfig<D = A::Command, R = Reply<A::Reply>>,
-    {
-        let log = LogStore::new(store)?;
-        let mut machine = WithKeys::start(&log, audit, application).await?;
-        machine.machine.replay(log.shared()).await?;
-        let replica = machine.replica().clone();
-        let raft = Raft::new(id, config, network.clone(), log, machine).await;
-        Ok(Self::new(raft.map_err(io::Error::other)?, replica, network))
-    }
 }
 
 impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
@@ -195,8 +143,7 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     }
 
     /// Runs the routine [maintenance](Shared::maintain) of the cluster and of this node, and returns the payloads that
-    /// do not open. [`Manager::open`] and [`Manager::open_with`] run it for you. After [`Manager::start_with`],
-    /// call it yourself, as described there. It may be repeated and interrupted.
+    /// do not open. [`Manager::open`] and [`Manager::open_with`] run it for you. It may be repeated and interrupted.
     ///
     /// It waits for as long as you hold a guard under a retiring DEK, such as that of an uninstalled snapshot.
     ///
@@ -221,8 +168,7 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
         self.shared.change_keys(by, intent).await
     }
 
-    /// Returns what the operator still has to do, as far as this node knows. On a manager from [`Manager::start_with`],
-    /// [`Duty::Maintain`] stays until you call [`Manager::maintain`].
+    /// Returns what the operator still has to do, as far as this node knows.
     ///
     /// # Errors
     ///
@@ -233,7 +179,7 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
 
     /// Writes a backup, with the changes that were acknowledged before the call. It replaces only an older backup.
     ///
-    /// With a [`WithKeys`], it includes the application's state, and [`restore_with`](crate::restore_with) restores it.
+    /// With a [`WithKeys`](crate::WithKeys), it includes the application's state, and [`restore_with`](crate::restore_with) restores it.
     /// It has none of the keyring's attachments.
     ///
     /// # Errors
@@ -268,7 +214,7 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     ///
     /// - A clone of the manager or of its keyring, and a job from [`Manager::run`] that has begun.
     /// - A step of the [timers](nodeseal::NodeDir#timers) that has begun.
-    /// - A snapshot that is being built, until [`Application::save`] returns.
+    /// - A snapshot that is being built, until [`Application::save`](crate::Application::save) returns.
     /// - A snapshot that is being sent to a member that is frozen, for up to openraft's `install_snapshot_timeout`.
     ///
     /// # Errors

@@ -2,26 +2,22 @@
 
 use core::fmt;
 use std::io;
-use std::num::NonZeroUsize;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
+use nodeseal::Keyring;
 use nodeseal::cluster::{
     BackupInfo, Cluster, Duty, Engine, KeyIntent, NotDispatched, Outcome, Replica, Request,
     Unopened,
 };
 use nodeseal::grant::{Assignment, NodeProgress};
 use nodeseal::id::NodeId;
-use nodeseal::{Keyring, Store};
-use nodeseal_raft::machine::{Application, AsyncReplica, Reply};
+use nodeseal_raft::machine::AsyncReplica;
 use nodeseal_raft::manager::{Consensus, Manager as Shared, ManagerError};
-use nodeseal_raft::{Settings, Transfer};
-use openraft::network::{NetSnapshot, RaftNetworkFactory};
 use openraft::storage::RaftStateMachine;
-use openraft::{Config, Raft, RaftTypeConfig};
+use openraft::{Raft, RaftTypeConfig};
 
-use crate::{LogStore, Snapshots, StateMachine, Types, WithKeys};
+use crate::{Snapshots, StateMachine};
 
 mod engine;
 mod node;
@@ -29,9 +25,6 @@ mod node;
 use engine::Openraft;
 pub use engine::{ClusterTypes, Forward, write_as_leader};
 pub use node::config;
-
-/// A full batch of entries then fits into one request of the adapter's network.
-const SETTINGS: Settings = Settings::new().read_limit(NonZeroUsize::new(960 << 10).unwrap());
 
 /// A manager of a cluster: openraft on a node's store, with the cluster's secrets as its state
 /// machine. Clones are handles to the same instance.
@@ -42,8 +35,8 @@ const SETTINGS: Settings = Settings::new().read_limit(NonZeroUsize::new(960 << 1
 /// applied on this node when the call returns.
 ///
 /// A call whose command has no outcome within [a minute](Manager::with_deadline) fails with
-/// [`ManagerError::OutcomeUnknown`]. [`Manager::sync`], with which [`Manager::maintain`] begins, waits for a leader as
-/// long as it takes.
+/// [`ManagerError::OutcomeUnknown`]. Only [`Manager::maintain`] waits for a leader as long as it takes. While the node is
+/// [migrating](nodeseal::NodeDir::migrating), the calls that write a key command fail with [`ManagerError::Migrating`].
 ///
 /// # Examples
 ///
@@ -67,69 +60,6 @@ const SETTINGS: Settings = Settings::new().read_limit(NonZeroUsize::new(960 << 1
 /// ```
 pub struct Manager<C: RaftTypeConfig, F, S: RaftStateMachine<C> = StateMachine<C>> {
     shared: Shared<Openraft<C, F, S>>,
-}
-
-impl<C, F, A> Manager<C, F, WithKeys<C, A>>
-where
-    C: Types<D = A::Command, R = Reply<A::Reply>>,
-    F: RaftNetworkFactory<C, Network: NetSnapshot<C, SnapshotData = Transfer>> + Forward<C> + Clone,
-    A: Application,
-{
-    /// Starts the node `id` on a store that you have opened, with your own state machine inside a [`WithKeys`]. `audit` is
-    /// the path of the node's audit file, which is created on first start.
-    ///
-    /// It writes no key command by itself, so a cluster that is migrating uses it in place of [`Manager::open_with`]. Once all
-    /// members have migrated, restart with `open_with`, because this call leaves the following to you:
-    ///
-    /// - Call [`Manager::maintain`], but only once all members have migrated: at each start, after each change of the keys,
-    ///   periodically, and for [`Duty::Maintain`]. **Otherwise the node does not follow a new unlock key or a leak.**
-    /// - Watch openraft and [`Manager::duties`]. This manager raises no alert, and [`NodeDir::health`](nodeseal::NodeDir::health)
-    ///   does not see it.
-    /// - Give the disk room for `max_in_snapshot_log_to_keep` entries and those between two snapshots, because only their number
-    ///   bounds the log. A full disk stops the node.
-    /// - Rotate the DEK by age, test the providers and raise the anchor, unless the store came from
-    ///   [`NodeDir::open`](nodeseal::NodeDir::open).
-    ///
-    /// Only openraft may use the store. If [`Store::accepted`] is not empty, run [`Rejoin`](crate::Rejoin) first.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`LogStore::new`], [`WithKeys::start`] and [`Raft::new`].
-    pub async fn start_with(
-        id: C::NodeId,
-        config: Arc<Config>,
-        network: F,
-        store: Store,
-        audit: impl Into<PathBuf>,
-        application: A,
-    ) -> io::Result<Self> {
-        let log = LogStore::with(store, SETTINGS)?;
-        let mut machine = WithKeys::start(&log, audit, application).await?;
-        machine.machine.replay(log.shared()).await?;
-        let replica = machine.replica().clone();
-        Self::launch(id, Arc::unwrap_or_clone(config), network, log, (machine, replica)).await
-    }
-}
-
-impl<C, F, S> Manager<C, F, S>
-where
-    C: ClusterTypes,
-    F: RaftNetworkFactory<C, Network: NetSnapshot<C, SnapshotData = Transfer>> + Forward<C> + Clone,
-    S: RaftStateMachine<C, SnapshotData = Transfer>,
-{
-    async fn launch(
-        id: C::NodeId,
-        mut config: Config,
-        network: F,
-        log: LogStore<C>,
-        (machine, replica): (S, AsyncReplica),
-    ) -> io::Result<Self> {
-        // A network without `pre_vote` grants each by itself, and elects as it would without.
-        config.enable_pre_vote.get_or_insert(true);
-        let network = network.for_node(replica.wire()?);
-        let raft = Raft::new(id, config.into(), network.clone(), log, machine).await;
-        Ok(Self::new(raft.map_err(io::Error::other)?, replica, network))
-    }
 }
 
 impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
@@ -225,8 +155,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     }
 
     /// Runs the routine [maintenance](Shared::maintain) of the cluster and of this node, and returns the payloads that
-    /// do not open. [`Manager::open`] and [`Manager::open_with`] run it for you. After [`Manager::start_with`],
-    /// call it yourself, as described there. It may be repeated and interrupted.
+    /// do not open. [`Manager::open`] and [`Manager::open_with`] run it for you. It may be repeated and interrupted.
     ///
     /// It waits for as long as you hold a guard under a retiring DEK, such as that of an uninstalled snapshot.
     ///
@@ -251,8 +180,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         self.shared.change_keys(by, intent).await
     }
 
-    /// Returns what the operator still has to do, as far as this node knows. On a manager from [`Manager::start_with`],
-    /// [`Duty::Maintain`] stays until you call [`Manager::maintain`].
+    /// Returns what the operator still has to do, as far as this node knows.
     ///
     /// # Errors
     ///
@@ -263,7 +191,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
 
     /// Writes a backup, with the changes that were acknowledged before the call. It replaces only an older backup.
     ///
-    /// With a [`WithKeys`], it includes the application's state, and [`restore_with`](crate::restore_with) restores it.
+    /// With a [`WithKeys`](crate::WithKeys), it includes the application's state, and [`restore_with`](crate::restore_with) restores it.
     /// It has none of the keyring's attachments.
     ///
     /// # Errors
@@ -300,8 +228,8 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     ///
     /// - A clone of the manager or of its keyring, and a job from [`Manager::run`] that has begun.
     /// - A step of the [timers](nodeseal::NodeDir#timers) that has begun.
-    /// - A snapshot that is being built, until [`Application::save`] returns.
-    /// - On a hand-written network, a [`Transfer`] or [`Snapshots`] that it still has, and a leader's call to a member that is
+    /// - A snapshot that is being built, until [`Application::save`](crate::Application::save) returns.
+    /// - On a hand-written network, a [`Transfer`](crate::Transfer) or [`Snapshots`] that it still has, and a leader's call to a member that is
     ///   frozen. So apply the timeout in each `RPCOption`.
     ///
     /// # Errors

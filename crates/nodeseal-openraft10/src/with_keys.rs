@@ -20,11 +20,11 @@ use crate::{LogStore, SnapshotBuilder, Types};
 ///
 /// [`Manager::open_with`](crate::Manager::open_with) creates one.
 pub struct WithKeys<C: RaftTypeConfig, A> {
-    pub(crate) machine: machine::WithKeys<C::NodeId, C::Node, A>,
+    machine: machine::WithKeys<C::NodeId, C::Node, A>,
 }
 
 impl<C: Types, A: Application> WithKeys<C, A> {
-    /// Brings `application` and the cluster's keys to the same entry of `log`. `audit` is the path of the node's audit
+    /// Brings `application` and the cluster's keys to the last committed entry of `log`. `audit` is the path of the node's audit
     /// file, which is created on first start.
     ///
     /// It is public for tests: only a `Manager` keeps a client's key command out of the log.
@@ -36,6 +36,7 @@ impl<C: Types, A: Application> WithKeys<C, A> {
     ) -> io::Result<Self> {
         let mut machine = machine::WithKeys::start(log.shared(), audit, application).await?;
         machine.expect_blank_first_entries();
+        machine.replay(log.shared()).await?;
         Ok(Self { machine })
     }
 

@@ -74,6 +74,8 @@ pub struct Manager<E> {
     replica: AsyncReplica,
     deadline: Duration,
     running: timer::Running,
+    /// The setting of [`NodeDir::migrating`](nodeseal::NodeDir::migrating).
+    is_migrating: bool,
 }
 
 /// The policy for retrying a write.
@@ -88,15 +90,16 @@ impl<E> Manager<E> {
     /// Creates a manager from a running engine, and the replica that its state machine applies entries to.
     #[must_use]
     pub const fn new(engine: E, replica: AsyncReplica) -> Self {
-        Self { engine, replica, deadline: DEADLINE, running: None }
+        Self { engine, replica, deadline: DEADLINE, running: None, is_migrating: false }
     }
 
     /// Sets how long a call waits for a command before it fails with [`ManagerError::OutcomeUnknown`]. The default is a
     /// minute.
     ///
     /// The outcome never arrives on a node that was removed from the cluster, or if a snapshot replaced the entry.
-    /// [`Manager::sync`], with which [`Manager::maintain`] begins, does not count the time without a leader, because a
-    /// node may start long before the others are unlocked.
+    /// Only [`Manager::maintain`] does not count the time without a leader, because a node may start long before the others are
+    /// unlocked. While this node rebuilds its [rows](nodeseal::keyring::RowKeys), the error is [`ManagerError::Failed`], of the
+    /// kind `TimedOut`, and says so.
     #[must_use]
     pub const fn with_deadline(mut self, deadline: Duration) -> Self {
         self.deadline = deadline;
@@ -168,7 +171,7 @@ impl<E: Consensus> Manager<E> {
     }
 
     async fn ask(&self, by: &str, request: Request, again: Again) -> Result<Outcome, ManagerError> {
-        let outcome = self.write(ClusterCommand::new(by, request)?, again).await?;
+        let outcome = self.write(ClusterCommand::new(by, request)?, again).await?.outcome;
         let dropped = "the leader has dropped the command: its server must pass a forwarded command \
                        to `write_as_leader`";
         let outcome = outcome.ok_or_else(|| io::Error::other(dropped))?;
@@ -183,9 +186,14 @@ impl<E: Consensus> Manager<E> {
     /// # Errors
     ///
     /// Fails with [`ManagerError::Failed`] if the engine has stopped or the leader is lost meanwhile, and with
-    /// [`ManagerError::OutcomeUnknown`] at the [deadline](Manager::with_deadline).
+    /// [`ManagerError::OutcomeUnknown`] at the [deadline](Manager::with_deadline), as without a leader.
     pub async fn sync(&self) -> Result<(), ManagerError> {
-        self.write(ClusterCommand::default(), Again::IfUnknown).await.map(drop)
+        self.in_time(self.sync_after_election()).await.map(drop)
+    }
+
+    /// Like [`Manager::sync`], but waits for a leader without limit. Returns the index of its entry.
+    async fn sync_after_election(&self) -> Result<u64, ManagerError> {
+        Ok(self.write(ClusterCommand::default(), Again::IfUnknown).await?.index)
     }
 
     /// Runs the routine maintenance of the cluster and of this node. Call it on every manager: after its start, after a
@@ -199,18 +207,19 @@ impl<E: Consensus> Manager<E> {
     /// - The leader seals all payloads again under the current payload key. Those that do not open are returned.
     /// - Entries that hold replaced keys are purged, after a snapshot.
     ///
-    /// Like [`Rotation::run`](nodeseal::store::Rotation::run), it waits for as long as you hold a guard under a retiring DEK.
+    /// It waits for a leader without limit. Like [`Rotation::run`](nodeseal::store::Rotation::run), it also waits for as long as
+    /// you hold a guard under a retiring DEK.
     ///
     /// # Errors
     ///
     /// Fails like [`AsyncReplica::maintain`] and [`Manager::sync`]. Completed steps are not undone.
     pub async fn maintain(&self) -> Result<Vec<Unopened>, ManagerError> {
-        self.maintain_after(self.sync()).await
+        self.maintain_after(self.sync_after_election()).await
     }
 
-    async fn maintain_after(
+    async fn maintain_after<T>(
         &self,
-        sync: impl Future<Output = Result<(), ManagerError>>,
+        sync: impl Future<Output = Result<T, ManagerError>>,
     ) -> Result<Vec<Unopened>, ManagerError> {
         // This works without a leader. Failures are retried below.
         let _ = self.upkeep().await;
@@ -322,11 +331,14 @@ impl<E: Consensus> Manager<E> {
         &self,
         command: ClusterCommand,
         again: Again,
-    ) -> Result<Option<Outcome>, ManagerError> {
+    ) -> Result<ClusterOutcome, ManagerError> {
+        if self.is_migrating {
+            return Err(ManagerError::Migrating);
+        }
         loop {
             // Boxed, or the engine's futures would bring a caller's close to the compiler's recursion limit.
             match self.in_time(Box::pin(self.attempt(command.clone(), again))).await? {
-                Some(written) => return Ok(written.outcome),
+                Some(written) => return Ok(written),
                 None => self.engine.sleep(PAUSE).await,
             }
         }

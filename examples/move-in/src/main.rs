@@ -17,7 +17,7 @@ use std::{fs, io};
 use nodeseal::cluster::KeyIntent;
 use nodeseal::store::StoreBackup;
 use nodeseal::{Error, Protector, UnlockKey};
-use nodeseal_openraft10::LogRefusal;
+use nodeseal_openraft10::{LogRefusal, ManagerError};
 use openraft::{Config, SnapshotPolicy};
 use serde_json::Value;
 
@@ -63,6 +63,9 @@ async fn main() -> Result {
     network.stop(2).await?;
     let m2 = move_in(2).await?;
     report("m2 has moved").await?;
+    let early = [m1.sync().await, m2.backup(root.path().join("early.backup")).await.map(drop)];
+    let are_refused = early.iter().all(|it| matches!(it, Err(ManagerError::Migrating)));
+    fact("while m3 runs the old program, calls that write a key command are refused", are_refused)?;
     cluster.leave_behind(3).await?;
     old::start(3, &cluster.dir(3), network).await?;
     report("the old m3 got a sealed node's snapshot").await?;
@@ -154,8 +157,7 @@ async fn main() -> Result {
     Ok(())
 }
 
-/// Does at once what each node's timer would, until no duty is left. It writes key commands, so call it only after all nodes
-/// have moved.
+/// Does at once what each node's timer would, until no duty is left.
 async fn maintain(managers: &[Manager]) -> Result {
     retry(async || {
         let mut duties = Vec::new();

@@ -10,7 +10,7 @@ use std::{fmt, fs};
 use nodeseal::store::Options;
 use nodeseal::{Identity, Keyring, Store, UnlockKey};
 use nodeseal_openraft10::{
-    Application, ClusterCommand, ClusterOutcome, Forward, Reply, Transfer, WithKeys, check_leader,
+    Application, ClusterCommand, ClusterOutcome, Forward, LogStore, Reply, Transfer, WithKeys, check_leader,
 };
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
@@ -176,9 +176,12 @@ impl Cluster {
             let start = if dir.join("raft").exists() { Store::open } else { Store::create };
             let store = start(dir.join("raft"), &keyring, Options::new("raft"))?;
             let (audit, counter) = (dir.join("audit.log"), Counter(Arc::clone(&applied)));
-            Running::Sealed(
-                Manager::start_with(id, config, self.clone(), store, audit, counter).await?,
-            )
+            // Without the maintenance, whose snapshots the peers would not take.
+            let log = LogStore::new(store)?;
+            let machine = WithKeys::start(&log, audit, counter).await?;
+            let replica = machine.replica().clone();
+            let raft = Raft::new(id, config, self.clone(), log, machine).await?;
+            Running::Sealed(Manager::new(raft, replica, self.clone()))
         } else {
             let machine = PlainMachine { applied: Arc::clone(&applied), ..Default::default() };
             Running::Plain(if let Engine::RaftLog { waits } = self.engine {

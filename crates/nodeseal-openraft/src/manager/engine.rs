@@ -95,6 +95,14 @@ impl<C: ClusterTypes, F: Forward<C>> Consensus for Openraft<C, F> {
         silence.is_some_and(|silence| silence < limit)
     }
 
+    async fn committed(&self) -> Option<u64> {
+        let committed = self.raft.with_raft_state(|state| {
+            let last = state.committed.as_ref()?;
+            (last.leader_id.term == state.vote_ref().leader_id.term).then_some(last.index)
+        });
+        committed.await.ok()?
+    }
+
     fn marks(&self) -> Option<Marks> {
         let watched = self.raft.metrics();
         let it = watched.borrow();

@@ -13,7 +13,7 @@ use openraft::{AsyncRuntime, Config, Raft, RaftTypeConfig};
 use super::{ClusterTypes, Forward, Manager};
 use crate::entry::EntryData;
 use crate::snapshot::SnapshotData;
-use crate::{LogStore, StateMachine};
+use crate::{LogStore, StateMachine, WithKeys};
 
 /// Returns openraft's defaults with longer timeouts. Its own are too short for entries and snapshots that wait for an
 /// fsync.
@@ -107,15 +107,15 @@ where
     C::Entry: EntryData<C>,
     F: RaftNetworkFactory<C> + Forward<C> + Clone,
 {
-    /// Like [`Manager::open`], with your own state machine inside a [`WithKeys`](crate::WithKeys).
+    /// Like [`Manager::open`], with your own state machine inside a [`WithKeys`].
     /// `examples/own-state-machine` is a complete program.
     ///
-    /// The maintenance writes the cluster's keys to the log. **While any member has not migrated, use
-    /// [`Manager::start_with`]**, or that member would store them in plaintext.
+    /// The maintenance writes the cluster's keys to the log. While the cluster has members that run without nodeseal, set
+    /// [`NodeDir::migrating`], or they would store those keys in plaintext.
     ///
     /// # Errors
     ///
-    /// Fails like [`NodeDir::open`] and [`Manager::start_with`].
+    /// Fails like [`Manager::open`] and [`WithKeys::start`](nodeseal_raft::machine::WithKeys::start).
     pub async fn open_with<A: Application>(
         id: C::NodeId,
         config: Arc<Config>,
@@ -127,9 +127,12 @@ where
     where
         C: RaftTypeConfig<D = A::Command, R = Reply<A::Reply>>,
     {
-        let (store, audit) = (open_log(dir, keyring).await?, dir.audit_path());
-        let config = bounded_in_bytes(config).into();
-        Ok(Self::start_with(id, config, network, store, audit, application).await?.maintained(dir))
+        let log = LogStore::new(open_log(dir, keyring).await?)?;
+        let machine = WithKeys::start(&log, dir.audit_path(), application).await?;
+        let replica = machine.replica().clone();
+        let raft =
+            Raft::new(id, bounded_in_bytes(config).into(), network.clone(), log, machine).await;
+        Ok(Self::new(raft.map_err(io::Error::other)?, replica, network).maintained(dir))
     }
 }
 

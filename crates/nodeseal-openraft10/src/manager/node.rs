@@ -1,20 +1,24 @@
 //! A node's start from its directory, with its maintenance, and the application's writes.
 
 use std::io;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use nodeseal::{Keyring, NodeDir};
-use nodeseal_raft::machine::{Application, ClusterCommand, ClusterOutcome, Reply};
-use nodeseal_raft::{Transfer, open_log};
-use openraft::Config;
+use nodeseal_raft::machine::{Application, AsyncReplica, ClusterCommand, ClusterOutcome, Reply};
+use nodeseal_raft::{Settings, Transfer, open_log};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
 use openraft::network::{NetSnapshot, RaftNetworkFactory};
 use openraft::storage::RaftStateMachine;
 use openraft::type_config::TypeConfigExt;
+use openraft::{Config, Raft};
 
-use super::{ClusterTypes, Forward, Manager, SETTINGS};
+use super::{ClusterTypes, Forward, Manager};
 use crate::{LogStore, StateMachine, Types, WithKeys};
+
+/// A full batch of entries then fits into one request of the adapter's network.
+const SETTINGS: Settings = Settings::new().read_limit(NonZeroUsize::new(960 << 10).unwrap());
 
 /// Returns openraft's defaults with longer timeouts. Its own are too short for entries and snapshots that wait for an
 /// fsync.
@@ -86,7 +90,7 @@ where
     /// # Errors
     ///
     /// Fails like [`NodeDir::open`], [`LogStore::new`], [`Machine::start`](nodeseal_raft::machine::Machine::start)
-    /// and [`Raft::new`](openraft::Raft::new).
+    /// and [`Raft::new`].
     /// If the store has an [accepted loss](nodeseal::Store::accepted), run [`Rejoin`](crate::Rejoin) first.
     pub async fn open(
         id: C::NodeId,
@@ -100,8 +104,7 @@ where
         machine.machine.expect_blank_first_entries();
         machine.machine.replay(log.shared()).await?;
         let replica = machine.replica().clone();
-        let launched = Self::launch(id, bounded_in_bytes(config), network, log, (machine, replica));
-        Ok(launched.await?.maintained(dir))
+        Self::launch(id, config, network, dir, log, (machine, replica)).await
     }
 }
 
@@ -111,15 +114,15 @@ where
     F: RaftNetworkFactory<C, Network: NetSnapshot<C, SnapshotData = Transfer>> + Forward<C> + Clone,
     A: Application,
 {
-    /// Like [`Manager::open`], with your own state machine inside a [`WithKeys`](crate::WithKeys).
+    /// Like [`Manager::open`], with your own state machine inside a [`WithKeys`].
     /// `examples/own-state-machine` is a complete program.
     ///
-    /// The maintenance writes the cluster's keys to the log. **While any member has not migrated, use
-    /// [`Manager::start_with`]**, or that member would store them in plaintext.
+    /// The maintenance writes the cluster's keys to the log. While the cluster has members that run without nodeseal, set
+    /// [`NodeDir::migrating`], or they would store those keys in plaintext.
     ///
     /// # Errors
     ///
-    /// Fails like [`NodeDir::open`] and [`Manager::start_with`].
+    /// Fails like [`Manager::open`] and [`WithKeys::start`](nodeseal_raft::machine::WithKeys::start).
     pub async fn open_with(
         id: C::NodeId,
         config: Arc<Config>,
@@ -128,9 +131,38 @@ where
         keyring: Keyring,
         application: A,
     ) -> io::Result<Self> {
-        let (store, audit) = (open_log(dir, keyring).await?, dir.audit_path());
-        let config = bounded_in_bytes(config).into();
-        Ok(Self::start_with(id, config, network, store, audit, application).await?.maintained(dir))
+        let log = LogStore::with(open_log(dir, keyring).await?, SETTINGS)?;
+        let machine = WithKeys::start(&log, dir.audit_path(), application).await?;
+        let replica = machine.replica().clone();
+        Self::launch(id, config, network, dir, log, (machine, replica)).await
+    }
+}
+
+impl<C, F, S> Manager<C, F, S>
+where
+    C: ClusterTypes,
+    F: RaftNetworkFactory<C, Network: NetSnapshot<C, SnapshotData = Transfer>> + Forward<C> + Clone,
+    S: RaftStateMachine<C, SnapshotData = Transfer>,
+{
+    /// Starts openraft and the maintenance.
+    async fn launch(
+        id: C::NodeId,
+        config: Arc<Config>,
+        network: F,
+        dir: &NodeDir,
+        log: LogStore<C>,
+        (machine, replica): (S, AsyncReplica),
+    ) -> io::Result<Self> {
+        let mut config = bounded_in_bytes(config);
+        // A network without `pre_vote` grants each by itself, and elects as it would without.
+        config.enable_pre_vote.get_or_insert(true);
+        let network = network.for_node(replica.wire()?);
+        let raft = Raft::new(id, config.into(), network.clone(), log, machine).await;
+        let raft = raft.map_err(io::Error::other)?;
+        let mut manager = Self::new(raft.clone(), replica, network);
+        let shut_down = async move { drop(raft.shutdown().await) };
+        drop(C::spawn(manager.shared.maintenance(dir.clone(), shut_down)));
+        Ok(manager)
     }
 }
 
@@ -195,15 +227,5 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             leader.clone(),
             it.membership_config.membership().get_node(leader)?.clone(),
         ))
-    }
-
-    fn maintained(mut self, dir: &NodeDir) -> Self
-    where
-        F: Clone + 'static,
-    {
-        let raft = self.raft().clone();
-        let shut_down = async move { drop(raft.shutdown().await) };
-        drop(C::spawn(self.shared.maintenance(dir.clone(), shut_down)));
-        self
     }
 }

@@ -18,6 +18,8 @@ pub enum ManagerError {
     OutcomeUnknown,
     /// The next step of a key change was refused. Its earlier steps remain.
     Keys(KeyRefusal),
+    /// The node is [migrating](nodeseal::NodeDir::migrating), so it writes no key command. Nothing was changed.
+    Migrating,
 }
 
 impl fmt::Display for ManagerError {
@@ -30,6 +32,10 @@ impl fmt::Display for ManagerError {
                  the state on another manager before you retry",
             ),
             Self::Keys(refusal) => refusal.fmt(f),
+            Self::Migrating => f.write_str(
+                "this node is migrating, and the call would send a key command to nodes that cannot read it: \
+                 once all nodes have migrated, restart each without NodeDir::migrating",
+            ),
         }
     }
 }
@@ -37,7 +43,7 @@ impl fmt::Display for ManagerError {
 impl core::error::Error for ManagerError {
     fn source(&self) -> Option<&(dyn core::error::Error + 'static)> {
         match self {
-            Self::Refused(_) | Self::OutcomeUnknown | Self::Keys(_) => None,
+            Self::Refused(_) | Self::OutcomeUnknown | Self::Keys(_) | Self::Migrating => None,
             Self::Failed(error) => error.source(),
         }
     }

@@ -36,7 +36,7 @@ impl<E: Consensus> Manager<E> {
         by: &str,
         intent: &KeyIntent,
     ) -> Result<Vec<Unopened>, ManagerError> {
-        self.in_time(self.sync()).await?;
+        self.sync().await?;
         let (mut unopened, mut overtaken, mut upkeeps) = (Vec::new(), 0, 0);
         loop {
             // First, because the cluster judges each new key by the managers that lag at that moment.
@@ -94,7 +94,8 @@ impl<E: Consensus> Manager<E> {
     ///
     /// A change ends with [`Duty::Maintain`], until the entries that hold replaced keys are purged. That takes a snapshot, for
     /// which a full disk must first get room. A manager from an adapter's `open` or `open_with` does this duty by itself. On
-    /// any other, **it stays until you call [`Manager::maintain`]**, perhaps more than once.
+    /// another engine, **it stays until you call [`Manager::maintain`]**, perhaps more than once. A node that is
+    /// [migrating](nodeseal::NodeDir::migrating) lists it only after a leak.
     ///
     /// # Errors
     ///
@@ -110,6 +111,10 @@ impl<E: Consensus> Manager<E> {
         members.add_to(&mut duties)?;
         if duties.is_empty() && is_unpurged {
             duties.push(Duty::Maintain);
+        }
+        // Only a leak cannot wait for the end of a migration.
+        if self.is_migrating && !self.replica.view().has_open_leak() {
+            duties.retain(|duty| *duty != Duty::Maintain);
         }
         duties.extend(enroll);
         Ok(duties)
@@ -135,13 +140,15 @@ impl<E: Consensus> Manager<E> {
     /// of file.
     pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<BackupInfo, ManagerError> {
         let path = path.into();
-        self.in_time(self.sync()).await.map_err(without_majority)?;
+        let synced = self.in_time(self.sync_after_election()).await.map_err(without_majority)?;
+        self.check_saved_rows(synced).await?;
         Ok(self.replica.run(move |replica| replica.backup(path)).await?.map_err(io_error)?)
     }
 
     /// Writes a backup of this node's whole log, without a majority and without attachments. It is for a cluster that
     /// has lost its majority for good. [`backup_alone`](crate::backup_alone) says how to choose among survivors, and
-    /// how to restore.
+    /// how to restore. It also works during a [migration](nodeseal::NodeDir::migrating), and while [`Alert::RowsUnopened`] lasts.
+    /// In that last case, keep the node's key file too: only its row keys open the rows in the backup's snapshot.
     ///
     /// # Errors
     ///
@@ -180,6 +187,7 @@ fn not_refused(error: ManagerError) -> ManagerError {
 /// Names the way out in the error of a backup's sync.
 fn without_majority(error: ManagerError) -> io::Error {
     let (kind, why) = match error {
+        ManagerError::Migrating => return error,
         ManagerError::Failed(error) => (error.kind(), error.to_string()),
         _ => (io::ErrorKind::TimedOut, "no majority has answered in time".to_owned()),
     };

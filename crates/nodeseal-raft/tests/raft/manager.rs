@@ -30,7 +30,10 @@ impl Consensus for Stuck {
     async fn write(&self, _: ClusterCommand) -> io::Result<Written> {
         match self {
             Self::Overtaken => pending().await,
-            Self::Leaderless(left) if left.fetch_sub(1, Ordering::SeqCst) > 0 => Ok(Written::Not),
+            Self::Leaderless(left) if left.load(Ordering::SeqCst) > 0 => {
+                left.fetch_sub(1, Ordering::SeqCst);
+                Ok(Written::Not)
+            }
             Self::Deposed(writes) if writes.fetch_add(1, Ordering::SeqCst) > 0 => Ok(Written::Not),
             _ => Ok(Written::Applied(ClusterOutcome { index: 1, outcome: None })),
         }
@@ -54,7 +57,7 @@ impl Consensus for Stuck {
 }
 
 #[tokio::test]
-async fn only_a_sync_without_a_leader_outlasts_the_deadline() {
+async fn only_a_maintenance_without_a_leader_outlasts_the_deadline() {
     let log = Log::<u64>::new(nodeseal_testkit::open(Arc::new(SimFs::new()))).unwrap();
     let replica = AsyncReplica::open(&log, "/audit.log").await.unwrap();
     let on = |engine| Manager::new(engine, replica.clone()).with_deadline(DEADLINE);
@@ -63,7 +66,7 @@ async fn only_a_sync_without_a_leader_outlasts_the_deadline() {
         let proposed = on(engine).propose("alice", request).await;
         assert!(matches!(proposed, Err(ManagerError::OutcomeUnknown)), "{proposed:?}");
     }
-    for engine in [Stuck::Overtaken, Stuck::Removed] {
+    for engine in [Stuck::Overtaken, Stuck::Removed, Stuck::Leaderless(20.into())] {
         let synced = on(engine).sync().await;
         assert!(matches!(synced, Err(ManagerError::OutcomeUnknown)), "{synced:?}");
     }
@@ -72,7 +75,12 @@ async fn only_a_sync_without_a_leader_outlasts_the_deadline() {
     let changed = deposed.change_keys("alice", &intent).await;
     assert!(matches!(changed, Err(ManagerError::OutcomeUnknown)), "{changed:?}");
     // The pauses between these attempts are longer than the deadline.
-    on(Stuck::Leaderless(3.into())).sync().await.unwrap();
+    let patient = on(Stuck::Leaderless(3.into()));
+    // This engine then gives the node's first request no outcome.
+    assert!(matches!(patient.maintain().await, Err(ManagerError::Failed(_))));
+    assert!(
+        matches!(patient.engine(), Stuck::Leaderless(left) if left.load(Ordering::SeqCst) == 0)
+    );
 }
 
 #[tokio::test]

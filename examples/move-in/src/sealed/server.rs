@@ -52,16 +52,11 @@ pub async fn start(
     network: &Network,
 ) -> Result<Manager> {
     let (me, config, rows) = (identity(id)?, config()?, Rows::default());
-    let node = moving::node_dir(dir, &me);
+    let node = moving::node_dir(dir, &me).migrating(!all_moved);
     let keyring = unlock(&node, key).await?;
     moving::import(dir, &keyring).await?;
-    let manager = if all_moved {
-        Manager::open_with(id, config, network.clone(), &node, keyring, rows.clone()).await?
-    } else {
-        // It runs no maintenance, which would send the cluster's keys to the old nodes.
-        let (store, audit) = (node.open(&keyring)?, node.audit_path());
-        Manager::start_with(id, config, network.clone(), store, audit, rows.clone()).await?
-    };
+    let manager =
+        Manager::open_with(id, config, network.clone(), &node, keyring, rows.clone()).await?;
     let served = manager.clone();
     network.listen(id, move |path, body| serve(served.clone(), rows.clone(), path, body));
     Ok(manager)

@@ -99,6 +99,15 @@ macro_rules! engine {
                 Self(Arc::default(), beat, Arc::default())
             }
 
+            /// Starts a manager whose maintenance runs only when the test calls it.
+            async fn unmaintained(&self, id: u64, config: Arc<raft::Config>, store: Store, rows: Rows) -> io::Result<Manager> {
+                let log = adapter::LogStore::<Types>::new(store)?;
+                let machine = adapter::WithKeys::start(&log, AUDIT, rows).await?;
+                let replica = machine.replica().clone();
+                let raft = raft::Raft::new(id, config, self.clone(), log, machine).await;
+                Ok(Manager::new(raft.map_err(io::Error::other)?, replica, self.clone()))
+            }
+
             fn peer(&self, id: u64) -> io::Result<Manager> {
                 let up = self.0.lock().unwrap().get(&id).cloned();
                 up.filter(|_| self.2.cut_off.load(SeqCst) != id).ok_or(io::ErrorKind::NotConnected.into())
@@ -137,8 +146,7 @@ macro_rules! engine {
                     ..raft::Config::default()
                 };
                 let config = Arc::new(config.validate().unwrap());
-                let manager =
-                    wait(Manager::start_with(id, config, self.clone(), store, AUDIT, rows))?;
+                let manager = wait(self.unmaintained(id, config, store, rows))?;
                 self.0.lock().unwrap().insert(id, manager);
                 Ok(())
             }
@@ -259,6 +267,8 @@ mod clients;
 mod health;
 #[macro_use]
 mod links;
+#[macro_use]
+mod migration;
 #[macro_use]
 mod mishaps;
 #[macro_use]

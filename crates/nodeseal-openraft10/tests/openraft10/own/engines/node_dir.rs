@@ -122,6 +122,7 @@ macro_rules! node_dir {
             clients!();
             health!();
             links!();
+            migration!();
             mishaps!();
             rebuilds!();
             shortages!();
@@ -171,32 +172,30 @@ macro_rules! node_dir {
             }
 
             #[tokio::test]
-            async fn only_the_start_with_maintenance_writes_a_key_command() {
+            async fn a_start_replays_the_log_in_large_batches() {
                 let group = Group::made(1);
-                let ((dir, keyring), network) = (group.keyring(1).await, group.network.clone());
-                let (store, config) = (dir.open(&keyring).unwrap(), adapter::config().into());
-                let moving = Manager::start_with(
-                    1,
-                    config,
-                    network,
-                    store,
-                    dir.audit_path(),
-                    Rows::default(),
-                );
-                let moving = moving.await.unwrap();
-                moving
-                    .raft()
-                    .initialize(BTreeMap::from([(1, raft::BasicNode::default())]))
-                    .await
-                    .unwrap();
-                write(std::slice::from_ref(&moving), "row").await;
-                // The same cluster with the maintenance gets its keys meanwhile.
-                let maintained = Group::made(1);
-                let other = maintained.open_all().await;
-                until(async || other[0].view().payload_key().is_some()).await;
-                assert!(
-                    moving.view().lock_record().is_none() && moving.view().payload_key().is_none()
-                );
+                let (manager, _) = group.found().await;
+                let written = Vec::from_iter((0..1500).map(|n| n.to_string()));
+                let writes = written.iter().map(|row| manager.raft().client_write(add(row)));
+                futures_util::future::try_join_all(writes).await.unwrap();
+                let live = manager.view().applied();
+                drop(manager);
+                group.stop(1).await;
+
+                let rows = Rows::default();
+                let manager = group.open(1, rows.clone()).await;
+                assert!(rows.batches.load(SeqCst) <= 3);
+                assert_eq!(BTreeSet::from_iter(rows.all()), BTreeSet::from_iter(written.clone()));
+                assert!(rows.all().len() == written.len() && manager.view().applied() >= live);
+            }
+
+            #[tokio::test]
+            async fn the_keyring_of_a_manager_leaves_the_unlock_key_to_the_cluster() {
+                let group = Group::made(1);
+                let (manager, _) = group.found().await;
+                let changed = manager.keyring().change_unlock_key(&UnlockKey::generate().unwrap());
+                assert!(matches!(changed, Err(nodeseal::Error::Misuse(_))), "{changed:?}");
+                assert!(manager.keyring().lock_record().is_for(&group.key));
             }
 
             #[tokio::test]

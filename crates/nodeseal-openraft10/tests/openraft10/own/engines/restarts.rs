@@ -2,10 +2,6 @@
 
 macro_rules! restarts {
     () => {
-        async fn start(network: &Network, disk: &SimFs, id: u64, rows: Rows) -> Manager {
-            start_in("/", network, disk, id, rows).await
-        }
-
         async fn start_in(
             dir: &str,
             network: &Network,
@@ -20,8 +16,7 @@ macro_rules! restarts {
                 ..raft::Config::default()
             };
             let config = Arc::new(config.validate().unwrap());
-            let started = Manager::start_with(id, config, network.clone(), store, AUDIT, rows);
-            started.await.unwrap()
+            network.unmaintained(id, config, store, rows).await.unwrap()
         }
 
         async fn lead(manager: &Manager) {
@@ -47,7 +42,8 @@ macro_rules! restarts {
             let frozen =
                 tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             let learner = std::thread::scope(|scope| {
-                let start = || frozen.block_on(start(&network, &SimFs::new(), 2, Rows::default()));
+                let start =
+                    || frozen.block_on(start_in("/", &network, &SimFs::new(), 2, Rows::default()));
                 scope.spawn(start).join().unwrap()
             });
             network.0.lock().unwrap().insert(2, learner);
@@ -66,29 +62,6 @@ macro_rules! restarts {
                 assert_eq!(rows.all().len(), count);
             }
             frozen.shutdown_background();
-        }
-
-        #[tokio::test]
-        async fn only_a_managers_start_replays_the_log_and_in_large_batches() {
-            let (network, disk) = (Network::new(0), SimFs::new());
-            let manager = start(&network, &disk, 1, Rows::default()).await;
-            lead(&manager).await;
-            let written = Vec::from_iter((0..1500).map(|n| n.to_string()));
-            let writes = written.iter().map(|row| manager.raft().client_write(add(row)));
-            futures_util::future::try_join_all(writes).await.unwrap();
-            let live = manager.view().applied();
-            manager.stop().await.unwrap();
-
-            let rows = Rows::default();
-            let store = nodeseal_testkit::open(Arc::new(disk.after_kill()));
-            let log = adapter::LogStore::<Types>::new(store).unwrap();
-            adapter::WithKeys::start(&log, AUDIT, rows.clone()).await.unwrap();
-            assert!(rows.all().is_empty());
-
-            let manager = start(&network, &disk, 1, rows.clone()).await;
-            assert!(rows.batches.load(std::sync::atomic::Ordering::Relaxed) <= 3);
-            assert_eq!(BTreeSet::from_iter(rows.all()), BTreeSet::from_iter(written.clone()));
-            assert!(rows.all().len() == written.len() && manager.view().applied() >= live);
         }
     };
 }

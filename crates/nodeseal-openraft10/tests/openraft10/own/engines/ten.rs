@@ -36,6 +36,23 @@ node_dir! {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_migrating_follower_is_ready_only_once_it_has_caught_up() {
+        let mut group = Group::made(2);
+        (1..=2).for_each(|id| migrate(&mut group, id, true));
+        let (leader, written) = group.connect(1).await;
+        initialize_quietly(&leader, 1..=1).await;
+        group.network.2.slow_down(2, 4);
+        for _ in 0..2 {
+            write_kib(std::slice::from_ref(&leader), 512, 8).await;
+            let (_, rows) = group.connect(2).await;
+            leader.raft().add_learner(2, raft::BasicNode::default(), false).await.unwrap();
+            until(async || group.dirs[1].health().is_ready()).await;
+            assert_eq!((rows.all().len(), leader.view().applied()), (written.all().len(), 0));
+            group.stop(2).await;
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_follower_that_was_put_back_soon_alerts_and_the_leader_does_not_spin() {
         let group = put_back().await;
         // The other alerts that name the leader take three minutes.
