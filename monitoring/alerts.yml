@@ -89,7 +89,7 @@ groups:
           summary: "The provider {{ $labels.provider }} would not unlock {{ $labels.instance }}."
 
       - alert: NodesealTaskFailing
-        expr: last_over_time(nodeseal_problem{kind=~"provider_outdated|anchor_failed|rotation_failed|old_row_key|maintenance_failed"}[10m]) == 1
+        expr: last_over_time(nodeseal_problem{kind=~"provider_outdated|anchor_failed|rotation_failed|old_row_key|rows_unopened|maintenance_failed"}[10m]) == 1
         # The anchor's second attempt comes after 15 minutes.
         for: 20m
         labels: { severity: warning }

@@ -3,8 +3,9 @@
 //! Each is a random attachment, named after its number and the DEK under which it was made. One that has leaked becomes
 //! a public attachment once the rows are rebuilt.
 
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, Weak};
 use std::time::Instant;
 
@@ -38,8 +39,12 @@ pub(crate) struct Keeper {
     pub(super) holds: Mutex<Vec<Weak<Ring>>>,
     /// The time and the cause of the failure to make the active DEK's key.
     pub(super) failure: Mutex<Option<(Instant, String)>>,
-    /// The free bytes that a rebuild waits for, or 0.
-    pub(super) lacks: AtomicU64,
+    /// The free bytes that a rebuild waits for, each with a directory on that disk.
+    pub(super) lacks: Mutex<Vec<(u64, PathBuf)>>,
+    /// The directories of the databases.
+    pub(super) dirs: Mutex<BTreeSet<PathBuf>>,
+    /// The program has called `RowKeys::trust_save`.
+    pub(super) trusts_save: AtomicBool,
 }
 
 impl RowKey {
@@ -84,8 +89,9 @@ impl Ring {
 
 impl Keeper {
     pub(super) fn new(set: &KeySet) -> Self {
-        let (is_managed, holds, failure, lacks) = Default::default();
-        Self { ring: RwLock::new(Arc::new(Ring::of(set))), is_managed, holds, failure, lacks }
+        let (is_managed, holds, failure, lacks, dirs, trusts_save) = Default::default();
+        let ring = RwLock::new(Arc::new(Ring::of(set)));
+        Self { ring, is_managed, holds, failure, lacks, dirs, trusts_save }
     }
 
     /// Lets the keys in `set` take effect, once it is durable.
@@ -105,6 +111,16 @@ impl Keeper {
     pub(super) fn is_held(&self, id: DekId) -> bool {
         let has = |ring: Arc<Ring>| ring.keys.get(&id).is_some_and(|key| !key.is_refused);
         lock(&self.holds).iter().filter_map(Weak::upgrade).any(has)
+    }
+
+    #[cfg(feature = "cluster")]
+    pub(crate) fn dirs(&self) -> BTreeSet<PathBuf> {
+        lock(&self.dirs).clone()
+    }
+
+    #[cfg(feature = "cluster")]
+    pub(crate) fn lacks(&self) -> Vec<(u64, PathBuf)> {
+        lock(&self.lacks).clone()
     }
 
     /// Returns `true` if the rows are to be rebuilt.

@@ -1,13 +1,15 @@
 //! The keys for the rows of a raft application's own database.
 
 use core::fmt;
+use std::path::Path;
+use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Weak};
 
 mod upkeep;
 
 pub use upkeep::HeldRowKeys;
 
-use super::row_set::Keeper;
+use super::row_set::{Keeper, lock};
 use super::{Keyring, Shared};
 use crate::error::{Misuse, Result};
 use crate::key::DekId;
@@ -32,6 +34,8 @@ const LEAKED: Misuse = Misuse::State(
 /// A sealed row is 49 bytes longer than its value, and opens only on this node, under its table and name. Those stay in
 /// plaintext. Anyone who can write the database can still delete a row, or put an older value back.
 ///
+/// In the application's `save` and `load`, call [`RowKeys::save_rows`] and [`RowKeys::load_rows`].
+///
 /// Clones share the keys. They do not keep the key file open, and stop working when it is closed.
 ///
 /// # Examples
@@ -42,17 +46,17 @@ const LEAKED: Misuse = Misuse::State(
 ///
 /// struct Rows {
 ///     table: BTreeMap<String, Vec<u8>>,
-///     keys: RowKeys, // from `keyring.row_keys()`
+///     keys: RowKeys, // from `keyring.row_keys(Some(dir))`
 /// }
 ///
 /// impl Rows {
-///     /// For `Application::apply` and `Application::load`.
+///     /// For `Application::apply`.
 ///     fn put(&mut self, name: &str, value: &[u8]) -> nodeseal::Result<()> {
 ///         self.table.insert(name.to_owned(), self.keys.seal("rows", name, value)?);
 ///         Ok(())
 ///     }
 ///
-///     /// For reads and `Application::save`.
+///     /// For reads.
 ///     fn get(&self, name: &str) -> nodeseal::Result<Option<nodeseal::secret::SecretBytes>> {
 ///         self.table.get(name).map(|sealed| self.keys.open("rows", name, sealed)).transpose()
 ///     }
@@ -66,6 +70,26 @@ pub struct RowKeys {
 }
 
 impl RowKeys {
+    /// Declares that the application's `save` writes no sealed row, although it opens none on its own thread. It may save from a
+    /// copy in plaintext, or open the rows on other threads. Call it at each start, before the manager opens.
+    ///
+    /// Without this call, a node takes a `save` of 1 KiB or more that opens no row for one that copies the sealed rows. It then raises
+    /// [`Alert::RowsUnopened`](crate::Alert::RowsUnopened), refuses backups, and puts a rebuild off.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # fn start(keyring: &nodeseal::Keyring) {
+    /// let keys = keyring.row_keys(Some("/var/lib/rows".as_ref()));
+    /// keys.trust_save();
+    /// # }
+    /// ```
+    pub fn trust_save(&self) {
+        if let Some(keeper) = self.keeper.upgrade() {
+            keeper.trusts_save.store(true, SeqCst);
+        }
+    }
+
     /// Returns the key for new rows, with its id.
     pub(crate) fn to_seal(&self) -> Result<(DekId, Arc<GuardedBytes>)> {
         let keeper = self.keeper.upgrade().ok_or(CLOSED)?;
@@ -92,13 +116,19 @@ impl RowKeys {
 }
 
 impl Keyring {
-    /// Returns the keys for the rows of a raft application's own database.
+    /// Returns the keys for the rows of a raft application's own database. `dir` is the directory of that database, or `None` if
+    /// it is in memory.
+    ///
+    /// A rebuild after a leak waits until the disk of `dir` has room for a second copy of the rows. If the free space there is
+    /// unknown, as outside Linux or for a directory that does not exist, it counts as enough. With several databases, call this
+    /// for each.
     ///
     /// # Examples
     ///
     /// See [`RowKeys`].
     #[must_use]
-    pub fn row_keys(&self) -> RowKeys {
+    pub fn row_keys(&self, dir: Option<&Path>) -> RowKeys {
+        lock(&self.shared.rows.dirs).extend(dir.map(Path::to_owned));
         RowKeys { keeper: Arc::downgrade(&self.shared.rows), shared: Arc::downgrade(&self.shared) }
     }
 }

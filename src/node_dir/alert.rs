@@ -99,6 +99,10 @@ pub enum Alert {
     /// The key file could not take a new [row key](crate::keyring::RowKeys), so rows are sealed under an earlier one.
     /// That has not leaked, but a retired unlock key may reach it. The node tries again by itself.
     OldRowKey(io::Error),
+    /// The node has row keys, but its application's `save` has opened no row, so the snapshot seems to hold sealed rows that
+    /// no other node can read. Until `save` calls [`save_rows`](crate::keyring::RowKeys::save_rows), or the program calls
+    /// [`trust_save`](crate::keyring::RowKeys::trust_save), a manager's `backup` fails, and a rebuild after a leak waits.
+    RowsUnopened,
 }
 
 impl fmt::Display for Alert {
@@ -154,6 +158,11 @@ impl fmt::Display for Alert {
             Self::OldRowKey(error) => {
                 write!(f, "new rows are sealed under an old key, until a new one can be saved: {error}")
             }
+            Self::RowsUnopened => f.write_str(
+                "the program's `save` has opened no row, so no other node and no restore could read this node's \
+                 snapshot: keep the node's files, and change `save` to call RowKeys::save_rows, or if it writes no \
+                 sealed row, call RowKeys::trust_save",
+            ),
             Self::Healed { file } => write!(
                 f,
                 "{} was damaged or missing, but its other copy is intact, so nothing was lost: check \
@@ -181,6 +190,7 @@ impl std::error::Error for Alert {
             | Self::Stale { .. }
             | Self::Unlocked
             | Self::DiskSlow
+            | Self::RowsUnopened
             | Self::Healed { .. }
             | Self::KeyCommandDropped { .. } => None,
         }

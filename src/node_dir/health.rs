@@ -27,6 +27,7 @@ use super::problem::Problem;
 /// | `provider_failed` | [`Alert::Waiting`] or [`Alert::Drill`] | none |
 /// | `provider_outdated` | [`Alert::Stale`] or [`Alert::Renewal`] | none |
 /// | `anchor_failed`, `rotation_failed`, `old_row_key`, `maintenance_failed` | [`Alert::Anchor`], [`Alert::Rotation`], [`Alert::OldRowKey`], [`Alert::Maintenance`] | none |
+/// | `rows_unopened` | [`Alert::RowsUnopened`] | none |
 /// | `action_pending` | a manager's duty; without a manager, an exposed or unconfirmed key | none |
 /// | `recovery_key_lost` | a manager's duty to enroll a recovery key, which is no `action_pending` | none |
 ///
@@ -46,6 +47,7 @@ use super::problem::Problem;
 /// [`Alert::Stopped`]: crate::Alert::Stopped
 /// [`Alert::Shortage`]: crate::Alert::Shortage
 /// [`Alert::OldRowKey`]: crate::Alert::OldRowKey
+/// [`Alert::RowsUnopened`]: crate::Alert::RowsUnopened
 /// [`Alert::EntriesRefused`]: crate::Alert::EntriesRefused
 /// [`Alert::Unlocked`]: crate::Alert::Unlocked
 /// [`Alert::Waiting`]: crate::Alert::Waiting
@@ -69,8 +71,8 @@ impl NodeDir {
     /// or provider, and works before the node is unlocked and after it has stopped. The store from [`NodeDir::create`] is
     /// no start.
     ///
-    /// **It sees a manager only if that is from an adapter's `open` or `open_with`.** After any other start, it knows
-    /// neither the leader nor the cluster's duties. Your own engine can report its end with [`NodeDir::alert`].
+    /// It sees the manager from an adapter's `open` or `open_with`. On another engine, it knows neither the leader nor the
+    /// cluster's duties, and you can report that engine's end with [`NodeDir::alert`].
     ///
     /// # Examples
     ///

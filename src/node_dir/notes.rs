@@ -57,10 +57,14 @@ impl NodeDir {
         });
     }
 
-    /// Records why rows are sealed under an old key. It is public for `nodeseal-raft`.
+    /// Records the alerts for an old row key and for a `save` that opens no row, while they last. It is public for
+    /// `nodeseal-raft`.
     #[doc(hidden)]
-    pub fn note_row_key(&self, failure: Option<&Alert>) {
-        self.note(|record| record.set(Problem::OldRowKey, failure));
+    pub fn note_rows(&self, old_key: Option<&Alert>, unopened: Option<&Alert>) {
+        self.note(|record| {
+            record.set(Problem::OldRowKey, old_key);
+            record.set(Problem::RowsUnopened, unopened);
+        });
     }
 
     /// Records the texts of the manager's duties. The one that asks for a recovery key is apart, because no change is

@@ -18,6 +18,7 @@ pub(super) enum Problem {
     AnchorFailed,
     RotationFailed,
     OldRowKey,
+    RowsUnopened,
     MaintenanceFailed,
     ActionPending,
     RecoveryKeyLost,
@@ -25,7 +26,7 @@ pub(super) enum Problem {
 
 impl Problem {
     /// Each kind with its label, in the order of the variants.
-    pub(super) const ALL: [(Self, &str); 18] = [
+    pub(super) const ALL: [(Self, &str); 19] = [
         (Self::RaftStopped, "raft_stopped"),
         (Self::WriteFailed, "write_failed"),
         (Self::Closed, "closed"),
@@ -41,6 +42,7 @@ impl Problem {
         (Self::AnchorFailed, "anchor_failed"),
         (Self::RotationFailed, "rotation_failed"),
         (Self::OldRowKey, "old_row_key"),
+        (Self::RowsUnopened, "rows_unopened"),
         (Self::MaintenanceFailed, "maintenance_failed"),
         (Self::ActionPending, "action_pending"),
         (Self::RecoveryKeyLost, "recovery_key_lost"),

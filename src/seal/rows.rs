@@ -83,8 +83,12 @@ impl RowKeys {
 
     fn open_as(&self, takes_leaked: bool, names: [&[u8]; 2], sealed: &[u8]) -> Result<SecretBytes> {
         let key = self.to_open(named(CELL, sealed)?, takes_leaked)?;
-        OPENED.set(OPENED.get().wrapping_add(wide(sealed.len() + names[1].len())));
+        Self::count_opened(sealed.len() + names[1].len());
         xchacha::open_from(sized(&key)?, &aad(&names), &sealed[NAME_LEN..])
+    }
+
+    pub(super) fn count_opened(bytes: usize) {
+        OPENED.set(OPENED.get().wrapping_add(wide(bytes)));
     }
 
     /// Returns the bytes of the rows and names that `read` opens on this thread. It is public for `nodeseal-raft`.

@@ -1,7 +1,7 @@
 //! The space that a store takes and has left, for a caller that keeps its log within bounds.
 
 use std::error::Error;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{io, iter};
 
 use super::{Store, names};
@@ -25,7 +25,58 @@ pub struct DiskUsage {
     pub free: Option<u64>,
 }
 
+/// The room for rebuilding an application's rows. It is public for `nodeseal-raft`.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct RebuildRoom {
+    /// The log's disk. Unknown space counts as enough.
+    pub log: FreeSpace,
+    /// The size at which a segment of the log is closed.
+    pub segment: u64,
+    /// A database is on the log's disk.
+    pub is_shared: bool,
+    /// The fullest of the other disks with a database.
+    pub database: Option<FreeSpace>,
+}
+
+/// The free bytes on the disk of a directory. It is public for `nodeseal-raft`.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct FreeSpace {
+    /// The directory.
+    pub dir: PathBuf,
+    /// The bytes.
+    pub free: u64,
+}
+
+impl RebuildRoom {
+    /// Returns `true` if the log's disk and the database's have this many free bytes.
+    #[must_use]
+    pub fn has(&self, [log, database]: [u64; 2]) -> bool {
+        self.log.free >= log && self.database.as_ref().is_none_or(|it| it.free >= database)
+    }
+}
+
 impl Store {
+    /// Returns the room on the disks of the log and of the databases under row keys. It is public for `nodeseal-raft`.
+    #[doc(hidden)]
+    pub fn rebuild_room(&self) -> Result<RebuildRoom> {
+        let DiskUsage { free, segment, .. } = self.disk_usage()?;
+        let available = |dir: &Path| self.inner.fs.available(dir).ok().flatten();
+        let (here, dirs) = (available(&self.inner.dir), self.keyring().shared().rows.dirs());
+        let known =
+            dirs.into_iter().filter_map(|dir| Some(FreeSpace { free: available(&dir)?, dir }));
+        // By the space and not by the device, because the volumes of btrfs and ZFS share theirs.
+        let (shared, apart): (Vec<_>, _) =
+            known.partition(|it| here.is_some_and(|here| here.abs_diff(it.free) <= segment));
+        Ok(RebuildRoom {
+            log: FreeSpace { dir: self.inner.dir.to_path_buf(), free: free.unwrap_or(u64::MAX) },
+            segment,
+            is_shared: !shared.is_empty(),
+            database: apart.into_iter().min_by_key(|it| it.free),
+        })
+    }
+
     /// Returns the disk usage. It is public for `nodeseal-raft`.
     #[doc(hidden)]
     pub fn disk_usage(&self) -> Result<DiskUsage> {

@@ -33,6 +33,7 @@ mod own_storage;
 mod put_back_keys;
 mod release;
 mod saved_keys;
+mod saved_rows;
 mod seal_properties;
 mod swarm;
 mod thief;

@@ -10,6 +10,7 @@ mod dispatch;
 mod replay;
 mod replica;
 mod restore;
+mod saved_rows;
 mod with_keys;
 
 use core::fmt;
@@ -19,11 +20,13 @@ use std::sync::{Mutex, PoisonError};
 
 use nodeseal::cluster::{Cluster, Engine, Replica};
 use nodeseal::secret::SecretBytes;
+use nodeseal::store::Change;
 use nodeseal::{Error, Store};
 
 pub use application::{Application, Reply};
 pub use replica::AsyncReplica;
 pub use restore::{restore, restore_with, state_in};
+pub(crate) use saved_rows::SavedRows;
 pub use with_keys::WithKeys;
 
 pub use crate::command::{ClusterCommand, ClusterOutcome};
@@ -98,8 +101,8 @@ pub struct SnapshotBuilder<N, M> {
     write: Mutex<Contents>,
 }
 
-/// Writes the state that was captured.
-type Contents = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
+/// Writes the state that was captured, and returns the change to install with it.
+type Contents = Box<dyn FnOnce(&mut dyn Write) -> io::Result<Change> + Send>;
 
 impl<N: NodeId, M: Data + Clone> Machine<N, M> {
     /// Starts from the snapshot in the store of `log`, or with an empty state. `audit` is the path
@@ -199,7 +202,9 @@ impl<N: NodeId, M: Data + Clone> Machine<N, M> {
     #[must_use]
     pub fn snapshot_builder(&self) -> SnapshotBuilder<N, M> {
         let state = self.replica.view();
-        self.builder_of(Box::new(move |out| out.write_all(state.encode().expose())))
+        self.builder_of(Box::new(move |out| {
+            out.write_all(state.encode().expose()).map(|()| Change::new())
+        }))
     }
 
     fn builder_of(&self, write: Contents) -> SnapshotBuilder<N, M> {
@@ -283,7 +288,7 @@ impl<N: NodeId, M: Data> SnapshotBuilder<N, M> {
             let built = async {
                 let _work = replica.space().work();
                 replica.note_audit().await?;
-                snapshots.build(&covers, write).await
+                snapshots.build_with_change(&covers, write).await
             };
             match built.await {
                 Err(error) if is_full(&error) => replica.put_off_snapshots(true),

@@ -46,6 +46,7 @@ const READER_PAUSES: usize = 20;
 const SMALL: usize = 16 << 10;
 /// The number of consecutive refusals that races with other managers can explain.
 const OVERTAKEN: usize = 8;
+const REBUILDING: &str = "this node is rebuilding its rows after a leak, and applies nothing meanwhile, so wait, and do not restart it";
 
 /// A manager of a cluster: the replica of a node, and the engine that feeds it.
 ///
@@ -368,6 +369,12 @@ impl<E: Consensus> Manager<E> {
     ) -> Result<T, ManagerError> {
         match select(pin!(work), pin!(self.engine.sleep(self.deadline))).await {
             Either::Left((done, _)) => done,
+            Either::Right(_) if self.replica.is_rebuilding() => {
+                let why = format!(
+                    "the outcome is unknown: {REBUILDING}. Read the state before you retry"
+                );
+                Err(io::Error::new(io::ErrorKind::TimedOut, why).into())
+            }
             Either::Right(_) => Err(ManagerError::OutcomeUnknown),
         }
     }

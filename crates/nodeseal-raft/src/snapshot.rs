@@ -127,13 +127,22 @@ impl Snapshots {
         meta: &SnapshotMeta<N, M>,
         write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static,
     ) -> io::Result<Snapshot<N, M>> {
+        self.build_with_change(meta, |to| write(to).map(|()| Change::new())).await
+    }
+
+    /// Like [`Snapshots::build`]. The change that `write` returns is installed together with the snapshot.
+    pub(crate) async fn build_with_change<N: NodeId, M: Data>(
+        &self,
+        meta: &SnapshotMeta<N, M>,
+        write: impl FnOnce(&mut dyn Write) -> io::Result<Change> + Send + 'static,
+    ) -> io::Result<Snapshot<N, M>> {
         let (at, meta) = place(meta, Encoding::of(self.threads.store())?)?;
         let (coming, space) = (self.threads.coming(), Arc::clone(self.threads.space()));
         let built = self.threads.run(move |store| {
             let _coming = coming;
             let mut out = Counted { to: store.write_snapshot()?, len: 0 };
-            write(&mut out).map_err(Error::Stream)?;
-            install((store, &space), at, &meta, (out.to, out.len), None)
+            let change = write(&mut out).map_err(Error::Stream)?;
+            install((store, &space), at, &meta, (out.to, out.len), change, None)
         });
         self.snapshot(built.await?.map_err(io_error)?)
     }
@@ -170,8 +179,9 @@ impl Snapshots {
                 .patience(store)
                 .blocking(|| check_room(store, LAST_CHUNK + meta.len() as u64));
             let written = source.into_writer(store);
-            let installed =
-                written.and_then(|written| install((store, &space), at, &meta, written, check));
+            let installed = written.and_then(|written| {
+                install((store, &space), at, &meta, written, Change::new(), check)
+            });
             coming.installed(&installed);
             installed
         });
@@ -253,6 +263,7 @@ fn install(
     at: SealedId,
     meta: &[u8],
     written: (SnapshotWriter, u64),
+    change: Change,
     check: Option<Check>,
 ) -> Result<Found, Error> {
     let newer = || store.snapshot_at().is_some_and(|current| current.index > at.index);
@@ -265,7 +276,7 @@ fn install(
         if let Some(check) = check {
             check(&mut reader::open(space.patience(store).blocking(|| snapshot.reader())?)?.1)?;
         }
-        match store.install(snapshot, Change::new()) {
+        match store.install(snapshot, change) {
             // Another snapshot was installed in the meantime.
             Err(Error::Misuse(_)) if newer() => {}
             installed => installed?,

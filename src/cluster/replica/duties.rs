@@ -1,6 +1,7 @@
 //! The operator's outstanding duties.
 
 use core::fmt;
+use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
 use super::{Cluster, Replica, audit};
@@ -64,9 +65,10 @@ pub enum Duty {
     /// These other managers have followed the latest key change, but have duties of their own left. Do those. If one is gone
     /// for good, see [`Duty::AwaitManagers`].
     AwaitActions(Vec<NodeId>),
-    /// Make this many bytes free on the disk of this manager's log. It needs them to rebuild its application's
-    /// [rows](crate::keyring::RowKeys) after a leak, which it then does by itself. It keeps serving meanwhile.
-    MakeRoom(u64),
+    /// Make this many bytes free on the disk of this directory, which holds the manager's log or its application's database.
+    /// The manager needs them to rebuild the [rows](crate::keyring::RowKeys) after a leak, which it then does by itself. It keeps
+    /// serving meanwhile.
+    MakeRoom(u64, PathBuf),
 }
 
 impl fmt::Display for Duty {
@@ -103,10 +105,10 @@ impl fmt::Display for Duty {
                 nodes,
             ),
             Self::ChangeUnlockKey => ("change the unlock key once more", &[]),
-            Self::MakeRoom(bytes) => {
+            Self::MakeRoom(bytes, dir) => {
                 return write!(
                     f,
-                    "the rebuild of the database waits for space: make {} MiB free on the disk of this node",
+                    "the rebuild of the database waits for space: make {} MiB free on the disk of {dir:?}",
                     bytes.div_ceil(1 << 20)
                 );
             }
@@ -199,14 +201,16 @@ impl Cluster {
         let is_exposed = is_followed && exposed.contains(&Exposed::UnlockKey);
         let is_stuck = !is_pending && (is_exposed || conflicts);
 
-        let ([silent, busy], lacks) = (self.awaited(me, is_locked), keyring.rows_lack());
+        let [silent, busy] = self.awaited(me, is_locked);
         let first = [
             (self.needs_next_incarnation(), Duty::BeginIncarnation),
             (newest.is_some_and(|card| self.has_leaked(card)), Duty::DeclareLeak),
             (is_pending, Duty::ConfirmUnlockKey),
-            (keys.rows_exposed && lacks.is_some(), Duty::MakeRoom(lacks.unwrap_or(0))),
-            (!is_followed || !conflicts && self.needs_maintenance(me, &keys), Duty::Maintain),
         ];
+        let lacks = keyring.shared().rows.lacks().into_iter();
+        let room = lacks.map(|(bytes, dir)| (keys.rows_exposed, Duty::MakeRoom(bytes, dir)));
+        let maintain =
+            [(!is_followed || !conflicts && self.needs_maintenance(me, &keys), Duty::Maintain)];
         let own = exposed.into_iter().filter(|exposed| match exposed {
             Exposed::Dek(_) | Exposed::UnlockKey | Exposed::Rows => false,
             Exposed::Attachment(_) => is_callers_attachment(exposed),
@@ -232,6 +236,8 @@ impl Cluster {
         ];
         let all = first
             .into_iter()
+            .chain(room)
+            .chain(maintain)
             .chain(replace(before))
             .chain(recovery)
             .chain(replace(after))

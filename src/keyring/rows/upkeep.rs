@@ -1,6 +1,7 @@
 //! Making, holding and refusing the row keys of an open key file.
 
 use core::fmt;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
@@ -119,15 +120,15 @@ impl Keyring {
         lock(&self.shared.rows.failure).as_ref().map(|(_, cause)| cause.clone())
     }
 
-    /// Returns the free bytes that a rebuild waits for.
-    #[must_use]
-    pub fn rows_lack(&self) -> Option<u64> {
-        Some(self.shared.rows.lacks.load(SeqCst)).filter(|bytes| *bytes > 0)
+    /// Records the free bytes that a rebuild waits for, each with a directory on that disk.
+    pub fn set_rows_lack(&self, lacks: Vec<(u64, PathBuf)>) {
+        *lock(&self.shared.rows.lacks) = lacks;
     }
 
-    /// Records the free bytes that a rebuild waits for.
-    pub fn set_rows_lack(&self, bytes: Option<u64>) {
-        self.shared.rows.lacks.store(bytes.unwrap_or(0), SeqCst);
+    /// Returns `true` after [`RowKeys::trust_save`](super::RowKeys::trust_save).
+    #[must_use]
+    pub fn trusts_save(&self) -> bool {
+        self.shared.rows.trusts_save.load(SeqCst)
     }
 }
 

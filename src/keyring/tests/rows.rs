@@ -13,11 +13,11 @@ fn managed() -> (SimFs, Keyring) {
 }
 
 fn row(keyring: &Keyring) -> Result<Vec<u8>> {
-    keyring.row_keys().seal("table", "name", b"value")
+    keyring.row_keys(None).seal("table", "name", b"value")
 }
 
 fn opens(keyring: &Keyring, row: &[u8]) -> bool {
-    keyring.row_keys().open("table", "name", row).is_ok_and(|it| it.expose() == b"value")
+    keyring.row_keys(None).open("table", "name", row).is_ok_and(|it| it.expose() == b"value")
 }
 
 fn leak(keyring: &Keyring, n: u8) {
@@ -52,7 +52,7 @@ fn a_row_in_the_documented_layout_opens_only_in_its_place() {
     let tag = cipher.encrypt_inout_detached(&[9; 24].into(), &aad, (&mut text[..]).into()).unwrap();
     let row = [&[3, 0, 0, 0, 0, 0, 0, 0, 1][..], &[9; 24], &tag, &text].concat();
     let keyring = restart(&disk, keyring, &key(1));
-    let keys = keyring.row_keys();
+    let keys = keyring.row_keys(None);
     assert!(opens(&keyring, &row) && !opens(&managed().1, &row));
     assert!(
         keys.open("tabl", "ename", &row).is_err() && keys.open("table", "other", &row).is_err()
@@ -103,7 +103,7 @@ fn leaked_keys_are_refused_in_one_write_and_for_good() {
     assert!(keyring.epoch() == epoch + 1 && old.iter().all(|it| opens(&keyring, it)));
     let keyring = restart(&disk, keyring, &key(2));
     assert!(opens(&keyring, &new) && !old.iter().any(|it| opens(&keyring, it)));
-    assert!(old.iter().all(|it| keyring.row_keys().open_leaked("table", "name", it).is_ok()));
+    assert!(old.iter().all(|it| keyring.row_keys(None).open_leaked("table", "name", it).is_ok()));
 }
 
 #[test]

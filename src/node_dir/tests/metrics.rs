@@ -27,6 +27,7 @@ gauge nodeseal_problem{kind="provider_outdated"}
 gauge nodeseal_problem{kind="anchor_failed"}
 gauge nodeseal_problem{kind="rotation_failed"}
 gauge nodeseal_problem{kind="old_row_key"}
+gauge nodeseal_problem{kind="rows_unopened"}
 gauge nodeseal_problem{kind="maintenance_failed"}
 gauge nodeseal_problem{kind="action_pending"}
 gauge nodeseal_provider_can_unlock{provider="it"}

@@ -26,7 +26,7 @@ impl Node {
         let path = dir.path().join(name).join("keys");
         let keyring = Keyring::unlock(path, &identity("m1"), &key).unwrap();
         keyring.manage_rows();
-        Self { keys: keyring.row_keys(), keyring, dir }
+        Self { keys: keyring.row_keys(None), keyring, dir }
     }
 
     fn sealed(&self, name: &str) -> Vec<u8> {

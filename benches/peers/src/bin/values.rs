@@ -164,7 +164,7 @@ fn others(keys: &DataKeys) -> nodeseal::Result<()> {
     let place = Location::on(Arc::new(SimFs::new()), "/keys");
     let keyring = Keyring::create(place, &Identity::new("prod", "m1")?, Protector::none(), &[])?;
     keyring.manage_rows();
-    let (cells, rows) = (keyring.keyspace("state")?.cells(), keyring.row_keys());
+    let (cells, rows) = (keyring.keyspace("state")?.cells(), keyring.row_keys(None));
     println!("\n| | bytes | µs | dryoc |\n|---|---|---|---|");
     for size in SIZES {
         let value = vec![7; size];

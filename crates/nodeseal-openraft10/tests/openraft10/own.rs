@@ -13,6 +13,7 @@ mod keys;
 mod moving;
 #[cfg(feature = "network")]
 mod network;
+mod rebuilds;
 mod released;
 mod restore;
 mod row_keys;

@@ -79,7 +79,7 @@ pub trait Application: Send + 'static {
     type Command: Data + From<ClusterCommand>;
     /// The answer to one of the application's own commands.
     type Reply: Send + 'static;
-    /// The state at one moment, such as a clone, a checkpoint or an owned read transaction.
+    /// The state at one moment, such as a clone or an owned read transaction.
     type Snapshot: Send + 'static;
 
     /// The encoding of new entries and snapshots. Every start records it, so no node lacks it. `None` keeps what the store
@@ -146,8 +146,8 @@ pub trait Application: Send + 'static {
 
     /// Writes the whole captured state, in a form that every node loads. Commands continue meanwhile.
     ///
-    /// With [`RowKeys`](nodeseal::keyring::RowKeys), open the rows here and on this thread. The node counts them, to
-    /// know whether its disk has room for a rebuild. Otherwise it can only go by the bytes that you write.
+    /// With row keys, call [`RowKeys::save_rows`](nodeseal::keyring::RowKeys::save_rows) here. A `save` that opens no row raises
+    /// [`Alert::RowsUnopened`](nodeseal::Alert::RowsUnopened).
     ///
     /// # Errors
     ///
@@ -157,8 +157,8 @@ pub trait Application: Send + 'static {
     /// Replaces the whole state with what [`Application::save`] wrote. A state on disk stores `last` atomically with
     /// the end of that, so that an interrupted call is repeated at the next start.
     ///
-    /// With [`RowKeys`](nodeseal::keyring::RowKeys), it also runs after a leak, on every node and while that serves
-    /// reads. So write every row again, also an unchanged one, and let no reader see the call half done. One
+    /// With row keys, call [`RowKeys::load_rows`](nodeseal::keyring::RowKeys::load_rows) here. This method then also runs after a
+    /// leak, on every node and while that serves reads. So write every row again, also an unchanged one, and let no reader see the call half done. One
     /// transaction suffices. Without such transactions, fill a new directory and swap it, or hold a lock.
     ///
     /// # Errors

@@ -8,21 +8,22 @@ use nodeseal::secret::SecretBytes;
 
 use super::Application;
 use crate::format::parts;
+use crate::snapshot::Counted;
 use crate::{SnapshotReader, stream};
 
-/// Writes both parts of a snapshot.
+/// Writes both parts of a snapshot, and returns the length of the application's.
 pub(super) fn save<A: Application>(
     cluster: &Cluster,
     own: A::Snapshot,
     to: &mut dyn Write,
-) -> io::Result<()> {
+) -> io::Result<u64> {
     // Until the cluster's first command, the snapshot may go to a node without the wrapper.
     if cluster.applied() != 0 {
         parts::write(cluster.encode().expose(), to)?;
     }
-    let mut to = Watched { to, failed: None };
-    let saved = A::save(own, &mut to);
-    to.failed.map_or(saved, Err)
+    let mut out = Counted { to: Watched { to, failed: None }, len: 0 };
+    let saved = A::save(own, &mut out);
+    out.to.failed.map_or(saved, Err).map(|()| out.len)
 }
 
 /// A writer that keeps its first error. An encoder may hide that the disk is full, and a dropped `BufWriter` hides that

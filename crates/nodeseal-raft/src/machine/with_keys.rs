@@ -7,20 +7,22 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use nodeseal::cluster::{Engine, Replica};
-use nodeseal::keyring::HeldRowKeys;
+use nodeseal::keyring::{HeldRowKeys, RowKeys};
 use nodeseal::secret::SecretBytes;
+use nodeseal::store::Change;
 use nodeseal::time::Time;
 
 mod rebuild;
 
 use super::both_parts::{check, cluster_part, save};
 use super::{
-    Application, AsyncReplica, ClusterCommand, Machine, Reply, SnapshotBuilder, last_index,
+    Application, AsyncReplica, ClusterCommand, Machine, Reply, SavedRows, SnapshotBuilder,
+    last_index,
 };
 use crate::format::{Encoding, Entry, LeaderId, LogId, Payload, SnapshotMeta};
 use crate::guard::Commands;
 use crate::{Data, Log, NodeId, Snapshot, Transfer};
-use rebuild::prepare_row_key;
+use rebuild::{PutOff, prepare_row_key};
 
 /// The name in a store's metadata that marks an unfinished restore.
 pub(super) const RESTORING: &str = "application-restoring";
@@ -57,6 +59,8 @@ pub struct WithKeys<N, M, A> {
     application: Option<Mutex<A>>,
     /// The keys from before a rebuild, for the reads that began then. They last until the cluster's next entry.
     row_keys: Option<HeldRowKeys>,
+    /// Why the last rebuild was put off.
+    put_off: Option<PutOff>,
 }
 
 /// The application's commands, each with its index.
@@ -121,7 +125,8 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
         let replica =
             AsyncReplica::open_as(log.threads.clone(), audit.into(), Some(commands)).await?;
         let application = Some(Mutex::new(application));
-        let mut machine = Self { keys: Machine::empty(replica), application, row_keys: None };
+        let mut machine =
+            Self { keys: Machine::empty(replica), application, row_keys: None, put_off: None };
         if let Some(snapshot) = snapshot {
             machine.load(snapshot, applied < covered).await?;
             // This fails if the snapshot has a replica's state that was not found, before a new one can replace it.
@@ -233,12 +238,12 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
         }
         let indices: Vec<u64> = own.iter().map(|(index, _)| *index).collect();
         let space = Arc::clone(threads.space());
-        let store = threads.store().clone();
+        let (store, put_off) = (threads.store().clone(), self.put_off);
         let apply = move |replica: &Replica<Engine>| {
             if may_rebuild || !own.is_empty() {
                 prepare_row_key((replica, &store, &space), !own.is_empty())?;
             }
-            let is_due = may_rebuild && rebuild::is_due(&store);
+            let is_due = may_rebuild && rebuild::is_due(&store, put_off);
             let replies = match (is_due, own.last()) {
                 (false, _) => application.apply(own, last)?,
                 (true, Some(&(index, _))) => application.apply(own, index)?,
@@ -291,20 +296,27 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
     /// Captures both parts for building a snapshot. The build reports it if that has failed.
     pub async fn snapshot_builder(&mut self) -> SnapshotBuilder<N, M> {
         let (own, cluster) = (self.capture().await, self.replica().view());
+        let keyring = self.replica().store().keyring();
         // A rebuild may overtake this snapshot.
-        let held = self.replica().store().keyring().hold_row_keys();
+        let (held, has_row_keys) = (keyring.hold_row_keys(), keyring.has_row_keys());
         let mut builder = self.keys.builder_of(Box::new(move |to| {
-            let _held = held;
-            save::<A>(&cluster, own?, to)
+            let (_held, (earlier, own)) = (held, own?);
+            let (opened, written) = RowKeys::measure(|| save::<A>(&cluster, own, to));
+            let saved = SavedRows::after(written?, earlier + opened);
+            Ok(if has_row_keys { saved.record() } else { Change::new() })
         }));
         // Two snapshots of one state can differ, as those of a hash map do.
         builder.covers.id = Time::now().nanos().to_string();
         builder
     }
 
-    async fn capture(&mut self) -> io::Result<A::Snapshot> {
+    /// Also returns the bytes of the rows that the application has opened for it.
+    async fn capture(&mut self) -> io::Result<(u64, A::Snapshot)> {
         let mut application = self.take()?;
-        let captured = self.replica().threads.run(move |_| (application.snapshot(), application));
+        let captured = self.replica().threads.run(move |_| {
+            let (opened, own) = RowKeys::measure(|| application.snapshot());
+            (own.map(|own| (opened, own)), application)
+        });
         let (own, application) = captured.await?;
         self.application = Some(Mutex::new(application));
         own

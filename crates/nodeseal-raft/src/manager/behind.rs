@@ -6,14 +6,14 @@ use std::io;
 
 use futures_util::future::{Either, select};
 
-use super::{Consensus, Manager, ManagerError, PAUSE, Written};
+use super::{Consensus, Manager, ManagerError, PAUSE, REBUILDING, Written};
 use crate::machine::ClusterCommand;
 
 const REJOIN: &str = "stop it, remove it from the raft group and from the cluster's nodes, and let it join again \
      with an empty directory, a new raft id and a new anchor";
 
 impl<E: Consensus> Manager<E> {
-    /// Like [`Manager::sync`], but fails at the deadline also without a leader, and says what it has seen.
+    /// Like [`Manager::sync`], but its error says what it has seen.
     pub(super) async fn sync_or_explain(&self) -> Result<(), ManagerError> {
         let is_committed = AtomicBool::new(false);
         // Boxed, as in `Manager::write`.
@@ -51,6 +51,8 @@ impl<E: Consensus> Manager<E> {
                 "this node has lost entries that it had confirmed, as happens if its directory is an older \
                  copy, and {leader} does not send them again; it must not vote, so {REJOIN}"
             )
+        } else if self.replica.is_rebuilding() {
+            REBUILDING.to_owned()
         } else if known.is_some() && known == me {
             "this node leads, but commits nothing: start a majority of the nodes, and check the network and \
              this node's disk"

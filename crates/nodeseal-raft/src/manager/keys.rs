@@ -3,11 +3,13 @@
 use std::io;
 use std::path::PathBuf;
 
+use nodeseal::Alert;
 use nodeseal::cluster::{BackupInfo, Duty, KeyIntent, KeyRefusal, KeyStep, Refusal, Unopened};
 use nodeseal::store::StoreBackupInfo;
 
-use super::{Again, Consensus, Manager, ManagerError, Members, OVERTAKEN};
+use super::{Again, Consensus, Manager, ManagerError, Members, OVERTAKEN, PAUSE};
 use crate::io_error;
+use crate::machine::SavedRows;
 use crate::survivor::with_term;
 
 /// The number of times in a row that the maintenance may leave a key change where it was.
@@ -128,7 +130,8 @@ impl<E: Consensus> Manager<E> {
     /// | [`WithKeys`](crate::machine::WithKeys) | also the application's state, as a [`StoreBackup`](nodeseal::store::StoreBackup) | [`restore_with`](crate::machine::restore_with) |
     /// | your own, around an [`AsyncReplica`](crate::machine::AsyncReplica) | the cluster's part, and **none of your state** | your own code |
     ///
-    /// It has none of the keyring's attachments.
+    /// It has none of the keyring's attachments, and so no row keys. If the node has row keys, and no `save` has shown that the
+    /// snapshot holds opened rows, the call first waits for a new snapshot.
     ///
     /// It needs a running majority, so that a timer on a node that is cut off saves no old state. If the majority is
     /// lost, call [`Manager::backup_alone`].
@@ -137,12 +140,31 @@ impl<E: Consensus> Manager<E> {
     ///
     /// Fails with [`ManagerError::Failed`]: of the kind `TimedOut` without a majority, or around the error of
     /// [`Replica::backup`](nodeseal::cluster::Replica::backup), which refuses to replace a newer backup or another kind
-    /// of file.
+    /// of file. It is of the kind `InvalidData` while [`Alert::RowsUnopened`] lasts, because no restore could read the rows.
     pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<BackupInfo, ManagerError> {
         let path = path.into();
         let synced = self.in_time(self.sync_after_election()).await.map_err(without_majority)?;
         self.check_saved_rows(synced).await?;
         Ok(self.replica.run(move |replica| replica.backup(path)).await?.map_err(io_error)?)
+    }
+
+    /// Fails if the snapshot's rows are still sealed for this node. In doubt it asks the present `save`, which may have changed.
+    async fn check_saved_rows(&self, synced: u64) -> io::Result<()> {
+        let store = self.replica.store();
+        let is_in_doubt =
+            store.keyring().has_row_keys() && SavedRows::of(store) != SavedRows::Opened;
+        while is_in_doubt
+            && store.snapshot_at().is_some_and(|at| at.index < synced)
+            && !self.replica.puts_off_snapshots()
+        {
+            self.engine.compact(u64::MAX).await?;
+            self.engine.sleep(PAUSE).await;
+        }
+        if SavedRows::of(store) != SavedRows::Unopened {
+            return Ok(());
+        }
+        let why = format!("no backup was written: {}", Alert::RowsUnopened);
+        Err(io::Error::new(io::ErrorKind::InvalidData, why))
     }
 
     /// Writes a backup of this node's whole log, without a majority and without attachments. It is for a cluster that
@@ -185,12 +207,12 @@ fn not_refused(error: ManagerError) -> ManagerError {
 }
 
 /// Names the way out in the error of a backup's sync.
-fn without_majority(error: ManagerError) -> io::Error {
+fn without_majority(error: ManagerError) -> ManagerError {
     let (kind, why) = match error {
         ManagerError::Migrating => return error,
         ManagerError::Failed(error) => (error.kind(), error.to_string()),
         _ => (io::ErrorKind::TimedOut, "no majority has answered in time".to_owned()),
     };
     let advice = "if the majority is lost for good, use `backup_alone` or `nodeseal store backup`";
-    io::Error::new(kind, format!("no backup was written: {why}; {advice}"))
+    io::Error::new(kind, format!("no backup was written: {why}; {advice}")).into()
 }

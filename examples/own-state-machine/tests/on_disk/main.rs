@@ -42,7 +42,7 @@ async fn start(dir: &NodeDir, path: &Path, key: &UnlockKey) -> Result<(Manager, 
     let (id, network, key) =
         (1, Network::new(Alone), Some(Way::read_saved(key.to_text().as_bytes())?));
     let keyring = unlock(dir, key).await?;
-    let table = Table::open(&path.join("rows.redb"), keyring.row_keys())?;
+    let table = Table::open(&path.join("rows.redb"), keyring.row_keys(Some(path)))?;
     let manager = Manager::open_with(id, config().into(), network, dir, keyring, table.clone());
     Ok((manager.await?, table))
 }
@@ -102,6 +102,28 @@ async fn leak_with(count: usize) -> Duration {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_rows_outlast_a_leak_and_a_restart() {
     leak_with(100).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_does_not_start_on_another_nodes_database() {
+    let (key, roots) =
+        (UnlockKey::generate().unwrap(), [(); 2].map(|()| tempfile::tempdir().unwrap()));
+    let dirs =
+        [0, 1].map(|n| NodeDir::new(roots[n].path(), Identity::new("prod", "m1").unwrap(), drop));
+    for (dir, root) in dirs.iter().zip(&roots) {
+        dir.create(Protector::unlock_key(&key), &[]).unwrap();
+        let (manager, _) = start(dir, root.path(), &key).await.unwrap();
+        manager.raft().initialize(BTreeMap::from([(1, BasicNode::default())])).await.unwrap();
+        manager.maintain().await.unwrap();
+        put(&manager, 0).await;
+        manager.stop().await.unwrap();
+    }
+    let copy = tempfile::tempdir().unwrap();
+    let mut file = std::fs::File::create(copy.path().join("rows.redb")).unwrap();
+    io::copy(&mut std::fs::File::open(roots[0].path().join("rows.redb")).unwrap(), &mut file)
+        .unwrap();
+    let keyring = unlock(&dirs[1], Some(Way::key(key))).await.unwrap();
+    assert!(Table::open(&copy.path().join("rows.redb"), keyring.row_keys(None)).is_err());
 }
 
 #[tokio::test(flavor = "multi_thread")]

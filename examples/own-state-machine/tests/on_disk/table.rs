@@ -1,14 +1,15 @@
 //! The state machine with its rows in redb, under the node's row keys.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, Read, Write};
 use std::sync::Arc;
 
+use nodeseal::Error;
 use nodeseal::keyring::RowKeys;
 use nodeseal_openraft10::{Application, ClusterCommand};
 use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition};
 use serde_json::Value;
 
-use crate::rows::{Command, Put};
+use crate::rows::Command;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
@@ -28,6 +29,12 @@ impl Table {
         let change = db.begin_write()?;
         drop((change.open_table(ROWS)?, change.open_table(LAST)?));
         change.commit()?;
+        // Another node's database would pass the start, and fail every read.
+        if let Some((key, sealed)) = db.begin_read()?.open_table(ROWS)?.first()?
+            && let Err(Error::UnknownDek { .. }) = keys.open("rows", key.value(), sealed.value())
+        {
+            return Err("the database is another node's: check its path, or move it aside".into());
+        }
         Ok(Self { db: Arc::new(db), keys })
     }
 
@@ -43,20 +50,14 @@ impl Table {
     fn write(
         &self,
         replaces: bool,
-        puts: impl Iterator<Item = Result<Put>>,
         last: u64,
+        fill: impl FnOnce(&mut redb::Table<&str, &[u8]>) -> Result<()>,
     ) -> Result<()> {
         let change = self.db.begin_write()?;
         if replaces {
             change.delete_table(ROWS)?;
         }
-        let mut rows = change.open_table(ROWS)?;
-        for put in puts {
-            let Put { key, value } = put?;
-            let sealed = self.keys.seal("rows", &key, &serde_json::to_vec(&value)?)?;
-            rows.insert(&*key, &*sealed)?;
-        }
-        drop(rows);
+        fill(&mut change.open_table(ROWS)?)?;
         change.open_table(LAST)?.insert((), last)?;
         Ok(change.commit()?)
     }
@@ -77,34 +78,40 @@ impl Application for Table {
 
     fn apply(&mut self, commands: Vec<(u64, Command)>, last: u64) -> io::Result<Vec<Self::Reply>> {
         let replies = vec![None; commands.len()];
-        let puts = commands.into_iter().filter_map(|(_index, command)| match command {
-            Command::Put(put) => Some(Ok(put.into_inner())),
-            Command::Keys(_) => None,
+        let written = self.write(false, last, |rows| {
+            for (_index, command) in commands {
+                let Command::Put(put) = command else { continue };
+                let sealed = self.keys.seal("rows", &put.key, &serde_json::to_vec(&put.value)?)?;
+                rows.insert(&*put.key, &*sealed)?;
+            }
+            Ok(())
         });
-        in_io(|| self.write(false, puts, last).map(|()| replies))
+        written.map(|()| replies).map_err(io::Error::other)
     }
 
     fn snapshot(&mut self) -> io::Result<Self::Snapshot> {
         in_io(|| Ok((self.db.begin_read()?, self.keys.clone())))
     }
 
-    /// Writes the opened rows, because other nodes do not have these keys.
     fn save((read, keys): Self::Snapshot, to: &mut dyn Write) -> io::Result<()> {
-        in_io(|| {
+        let saved: Result<()> = keys.save_rows(to, |put| {
             for row in read.open_table(ROWS)?.iter()? {
                 let (key, sealed) = row?;
-                let value = keys.open("rows", key.value(), sealed.value())?;
-                let put =
-                    Put { key: key.value().into(), value: serde_json::from_slice(value.expose())? };
-                writeln!(to, "{}", serde_json::to_string(&put)?)?;
+                put("rows", key.value().as_bytes(), sealed.value())?;
             }
             Ok(())
-        })
+        });
+        saved.map_err(io::Error::other)
     }
 
     fn load(&mut self, from: &mut dyn Read, last: u64) -> io::Result<()> {
-        let puts = BufReader::new(from).lines().map(|line| Ok(serde_json::from_str(&line?)?));
-        in_io(|| self.write(true, puts, last))
+        let loaded = self.write(true, last, |rows| {
+            self.keys.load_rows(from, |_table, key, sealed| {
+                rows.insert(str::from_utf8(key)?, sealed)?;
+                Ok(())
+            })
+        });
+        loaded.map_err(io::Error::other)
     }
 }
 

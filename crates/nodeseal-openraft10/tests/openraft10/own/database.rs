@@ -29,6 +29,8 @@ pub struct Database {
     pub keys: RowKeys,
     pub loads: AtomicUsize,
     pub fails_loads: AtomicBool,
+    /// No `load` begins while it is set.
+    pub holds_loads: AtomicBool,
 }
 
 impl Database {
@@ -44,8 +46,8 @@ impl Database {
                 Handle::Sqlite(db)
             }
         };
-        let (loads, fails_loads) = Default::default();
-        let this = Self { handle: Mutex::new(Some(handle)), keys, loads, fails_loads };
+        let (loads, fails_loads, holds_loads) = Default::default();
+        let this = Self { handle: Mutex::new(Some(handle)), keys, loads, fails_loads, holds_loads };
         this.put(false, Vec::new()).unwrap();
         this
     }
@@ -105,8 +107,17 @@ impl Database {
         Ok(self.stored()?.into_iter().skip(1).collect())
     }
 
+    /// Replaces the rows with ones that are sealed already.
+    pub fn copy_in(&self, sealed: Vec<Vec<u8>>, last: u64) -> io::Result<()> {
+        self.loads.fetch_add(1, SeqCst);
+        self.put(true, (0..).zip([last.to_le_bytes().to_vec()].into_iter().chain(sealed)).collect())
+    }
+
     pub fn write(&self, replaces: bool, rows: &[String], last: u64) -> io::Result<()> {
         self.loads.fetch_add(replaces.into(), SeqCst);
+        while replaces && self.holds_loads.load(SeqCst) {
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
         if replaces && self.fails_loads.load(SeqCst) {
             return Err(io::ErrorKind::StorageFull.into());
         }

@@ -3,8 +3,8 @@
 use std::ffi::OsString;
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use nodeseal::fs::{File, Fs, Lock, SimFs};
@@ -13,11 +13,15 @@ use nodeseal::store::Options;
 use nodeseal::{Alert, NodeDir};
 
 pub const MIB: u64 = 1 << 20;
+/// The directory of the database, which takes no space here.
+pub const DATABASE: &str = "/database";
 
 #[derive(Debug, Default)]
 pub struct State {
     files: SimFs,
     pub size: AtomicU64,
+    /// The free space for the database, if that has a disk of its own.
+    pub database_free: Mutex<Option<u64>>,
     /// The number of writes that have found no space.
     pub refused: AtomicU64,
     pub lacks_descriptors: AtomicBool,
@@ -63,8 +67,12 @@ impl Disk {
 }
 
 impl Fs for Disk {
-    fn available(&self, _: &Path) -> io::Result<Option<u64>> {
-        Ok(Some(self.0.size.load(SeqCst).saturating_sub(self.used())))
+    fn available(&self, dir: &Path) -> io::Result<Option<u64>> {
+        if !dir.starts_with("/") {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        let own = self.0.database_free.lock().unwrap().filter(|_| dir == Path::new(DATABASE));
+        Ok(own.or_else(|| Some(self.0.size.load(SeqCst).saturating_sub(self.used()))))
     }
     fn create_new(&self, path: &Path) -> io::Result<Box<dyn File>> {
         if path.starts_with("/keys") && self.0.refuses_key_file.load(SeqCst) {

@@ -15,8 +15,8 @@ use serde_json::{Value, from_value, json};
 use tokio::runtime::Runtime;
 
 use super::database::{Database, Kind};
-use super::disk::{Disk, MIB};
-use super::rows::{Command, IGNORED, Rows, add, scratch};
+use super::disk::{DATABASE, Disk, MIB};
+use super::rows::{Command, IGNORED, Opens, Rows, add, scratch};
 use super::wire::{Wire, across};
 use super::{AUDIT, BACKUP, Setup, at};
 
@@ -263,6 +263,8 @@ macro_rules! engine {
 
 #[macro_use]
 mod clients;
+#[macro_use]
+mod copies;
 #[macro_use]
 mod health;
 #[macro_use]

@@ -60,7 +60,7 @@ impl Group {
         Rows::in_database(Database::open(
             *kind,
             &dir.path().join(id.to_string()),
-            keyring.row_keys(),
+            keyring.row_keys(None),
         ))
     }
 

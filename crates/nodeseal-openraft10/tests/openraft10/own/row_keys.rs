@@ -47,7 +47,7 @@ fn steal(group: &Group, id: u64) -> Keyring {
 /// Returns the number of a node's rows that the thief reads.
 fn read_by(thief: &Keyring, group: &Group, id: u64) -> usize {
     group.on(id, |node| node.synced());
-    database::open(&thief.row_keys(), &database(group, id).sealed().unwrap())
+    database::open(&thief.row_keys(None), &database(group, id).sealed().unwrap())
         .iter()
         .flatten()
         .count()
@@ -82,7 +82,7 @@ fn a_leak_rebuilds_every_node_once_and_ends_forgeries() {
                 (0, 1)
             );
             thief.manage_rows();
-            let forged = thief.row_keys().seal("rows", "1", b"forged").unwrap();
+            let forged = thief.row_keys(None).seal("rows", "1", b"forged").unwrap();
             assert!(matches!(
                 keys.open("rows", "1", &forged),
                 Err(Error::Misuse(Misuse::State(_)))
@@ -230,8 +230,11 @@ async fn a_snapshot_and_a_read_that_span_a_rebuild_keep_their_keys() {
     let (disk, dir) = (SimFs::new(), tempfile::tempdir().unwrap());
     let store = create(&disk, 1, Protector::unlock_key(&new_key()));
     let (keyring, log) = (store.keyring().clone(), nodeseal_raft::Log::new(store).unwrap());
-    let rows =
-        Rows::in_database(Database::open(Kind::Redb, &dir.path().join("db"), keyring.row_keys()));
+    let rows = Rows::in_database(Database::open(
+        Kind::Redb,
+        &dir.path().join("db"),
+        keyring.row_keys(None),
+    ));
     let machine = nodeseal_raft::machine::WithKeys::start(&log, AUDIT, rows.clone()).await.unwrap();
     let (mut node, database) = (Alone { log, machine }, rows.database.clone().unwrap());
     node.write(add("row")).await.unwrap();
@@ -252,8 +255,11 @@ async fn a_key_file_that_fails_after_the_load_costs_no_second_load() {
     let (disk, dir) = (disk::Disk::of(&SimFs::new(), u64::MAX / 4), tempfile::tempdir().unwrap());
     let store = disk.dir(1, drop).create(Protector::unlock_key(&new_key()), &[]).unwrap();
     let (keyring, log) = (store.keyring().clone(), nodeseal_raft::Log::new(store).unwrap());
-    let rows =
-        Rows::in_database(Database::open(Kind::Sqlite, &dir.path().join("db"), keyring.row_keys()));
+    let rows = Rows::in_database(Database::open(
+        Kind::Sqlite,
+        &dir.path().join("db"),
+        keyring.row_keys(None),
+    ));
     let machine = nodeseal_raft::machine::WithKeys::start(&log, AUDIT, rows.clone()).await.unwrap();
     let (mut node, database) = (Alone { log, machine }, rows.database.unwrap());
     node.write(add("old")).await.unwrap();

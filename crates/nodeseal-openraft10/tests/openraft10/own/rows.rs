@@ -67,6 +67,20 @@ pub struct Rows {
     pub holds_saves: Arc<AtomicBool>,
     /// Each snapshot takes longer than a round of the maintenance waits for it.
     pub saves_slowly: Arc<AtomicBool>,
+    /// The number of calls of `save`.
+    pub saves: Arc<AtomicUsize>,
+    pub opens: Opens,
+}
+
+/// Where the rows of a snapshot are opened.
+#[derive(Clone, Copy, Default, PartialEq, Debug)]
+pub enum Opens {
+    #[default]
+    InSave,
+    InSnapshot,
+    OnAnotherThread,
+    /// `save` and `load` copy the sealed bytes.
+    Never,
 }
 
 impl Rows {
@@ -150,6 +164,10 @@ impl Application for Rows {
     }
 
     fn snapshot(&mut self) -> io::Result<Self::Snapshot> {
+        if self.opens == Opens::InSnapshot {
+            let plain = self.opened(self.captured()?)?.into_iter().map(String::into_bytes);
+            return Ok((plain.collect(), Self { database: None, ..self.clone() }));
+        }
         Ok((self.captured()?, self.clone()))
     }
 
@@ -161,7 +179,14 @@ impl Application for Rows {
         while this.holds_saves.load(Ordering::SeqCst) {
             std::thread::sleep(std::time::Duration::from_millis(10));
         }
-        let rows = this.opened(rows)?;
+        this.saves.fetch_add(1, Ordering::SeqCst);
+        let rows = match this.opens {
+            Opens::InSave | Opens::InSnapshot => this.opened(rows)?,
+            Opens::OnAnotherThread => {
+                std::thread::scope(|scope| scope.spawn(|| this.opened(rows)).join().unwrap())?
+            }
+            Opens::Never => return Ok(serde_json::to_writer(to, &rows)?),
+        };
         if rows.iter().any(|row| row == "fills the disk") {
             this.disk.unwrap().inject(0, Fault::Full);
         }
@@ -169,6 +194,9 @@ impl Application for Rows {
     }
 
     fn load(&mut self, from: &mut dyn Read, last: u64) -> io::Result<()> {
+        if self.opens == Opens::Never {
+            return self.database.as_ref().unwrap().copy_in(serde_json::from_reader(from)?, last);
+        }
         let rows: Vec<String> = serde_json::from_str(&io::read_to_string(from)?)?;
         if let Some(database) = &self.database {
             return database.write(true, &rows, last);

@@ -4,7 +4,8 @@
 //! and ahead of any `last` that the application has had. So a start repeats a `load` that was interrupted or not
 //! synced, and never needs a leaked key.
 
-use std::io::{self, Write};
+use std::io::{self, ErrorKind::StorageFull, Write};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use nodeseal::Store;
@@ -13,9 +14,18 @@ use nodeseal::keyring::{HeldRowKeys, RowKeys};
 
 use super::{WithKeys, invalid};
 use crate::format::{Entry, parts};
-use crate::machine::{Application, Reply, SnapshotBuilder, last_index};
+use crate::machine::{Application, Reply, SavedRows, SnapshotBuilder, last_index};
 use crate::threads::{Space, is_full};
 use crate::{Data, NodeId, Snapshot, Transfer, io_error};
+
+/// The reason why a rebuild waits.
+#[derive(Clone, Copy)]
+pub(super) enum PutOff {
+    /// It needs this many free bytes on the log's disk, and on a disk that only the database is on.
+    Room([u64; 2]),
+    /// `save` has opened no row, so `load` would leave all of them under the leaked keys.
+    Unopened,
+}
 
 impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
     /// Applies entries of which the last is the cluster's, and rebuilds the rows if that is due.
@@ -29,18 +39,31 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
             self.row_keys = (!is_refused).then_some(held);
         }
         let (replies, is_due) = self.apply_together(entries, self.row_keys.is_none()).await?;
-        if !is_due {
-            return Ok(replies);
+        if is_due {
+            self.replica().is_rebuilding.store(true, Ordering::Relaxed);
+            let rebuilt = self.rebuild().await;
+            self.replica().is_rebuilding.store(false, Ordering::Relaxed);
+            rebuilt?;
         }
+        Ok(replies)
+    }
+
+    async fn rebuild(&mut self) -> io::Result<()> {
         let (replica, last) = (self.replica().clone(), last_index(self.covers()).unwrap_or(0));
         let (held, _work) = (replica.store().keyring().hold_row_keys(), replica.space().work());
         // The builder first, because it needs the application.
         let builder = self.snapshot_builder().await;
         let mut application = self.take()?;
-        let Some(snapshot) = build_with_room(builder).await? else {
+        let built = build_with_room(builder, self.put_off).await?;
+        let built = built.and_then(|snapshot| match SavedRows::of(replica.store()) {
+            SavedRows::Unopened => Err(PutOff::Unopened),
+            _ => Ok(snapshot),
+        });
+        self.put_off = built.as_ref().err().copied();
+        let Ok(snapshot) = built else {
             let apply = move |_: &_| application.apply(Vec::new(), last).map(|_| application);
             self.application = Some(Mutex::new(replica.threads.run(apply).await??));
-            return Ok(replies);
+            return Ok(());
         };
         if last_index(&snapshot.meta) != Some(last) {
             return Err(invalid("the store's snapshot is ahead of its state machine"));
@@ -48,7 +71,7 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
         application = self.load_own(application, snapshot.data, last).await?;
         let (held, _) = self.refuse(held).await?;
         (self.row_keys, self.application) = (Some(held), Some(Mutex::new(application)));
-        Ok(replies)
+        Ok(())
     }
 
     /// Refuses the keys that had leaked when they were held, and returns `true` if that has succeeded.
@@ -90,47 +113,66 @@ pub(super) fn prepare_row_key(
     Ok(())
 }
 
-/// Returns `true` if the rows are exposed, unless the space that the last attempt has lacked is still missing.
-pub(super) fn is_due(store: &Store) -> bool {
-    let has_room = |lacks| store.disk_usage().is_ok_and(|it| it.free.is_none_or(|it| it >= lacks));
-    store.keyring().has_exposed_rows() && store.keyring().rows_lack().is_none_or(has_room)
+/// Returns `true` if the rows are exposed, unless the reason for which the last attempt was put off remains.
+pub(super) fn is_due(store: &Store, put_off: Option<PutOff>) -> bool {
+    store.keyring().has_exposed_rows()
+        && match put_off {
+            None => true,
+            Some(PutOff::Unopened) => SavedRows::of(store) != SavedRows::Unopened,
+            Some(PutOff::Room(needs)) => store.rebuild_room().is_ok_and(|room| room.has(needs)),
+        }
 }
 
-/// Builds the snapshot, unless the disk lacks the room for it and for the `load` that follows.
+/// Builds the snapshot, unless a disk lacks the room for it or for the `load` that follows.
 async fn build_with_room<N: NodeId, M: Data>(
     builder: SnapshotBuilder<N, M>,
-) -> io::Result<Option<Snapshot<N, M>>> {
+    earlier: Option<PutOff>,
+) -> io::Result<Result<Snapshot<N, M>, PutOff>> {
     let SnapshotBuilder { replica, snapshots, covers, write } = builder;
     let write = write.into_inner().unwrap_or_else(PoisonError::into_inner);
     let (store, measured) = (replica.store(), Arc::new(OnceLock::new()));
     // The free space may not show why the last attempt has failed, as under a quota.
-    if store.keyring().rows_lack().is_some() && replica.puts_off_snapshots() {
-        return Ok(None);
+    if let Some(earlier @ PutOff::Room(_)) = earlier.filter(|_| replica.puts_off_snapshots()) {
+        return Ok(Err(earlier));
     }
+    let room = match replica.threads.run(Store::rebuild_room).await?.map_err(io_error) {
+        Err(error) if store.is_shortage(&error) => return Ok(Err(PutOff::Room([0; 2]))),
+        room => Arc::new(room?),
+    };
+    let (seen, noted) = (Arc::clone(&room), Arc::clone(&measured));
+    let metered = move |to: &mut dyn Write| {
+        let copies = if seen.is_shared { 4 } else { 2 };
+        let mut to =
+            Metered { to, len: 0, limit: seen.log.free.saturating_sub(seen.segment) / copies };
+        let (rows, written) = RowKeys::measure(|| write(&mut to));
+        // The new rows in pages that may be half empty, the snapshot and its spare, and the log meanwhile.
+        let rows = 2 * rows.max(to.len);
+        let needs = [2 * to.len + seen.segment + if seen.is_shared { rows } else { 0 }, rows];
+        noted.get_or_init(|| (needs, to.len));
+        written.and_then(|it| if seen.has(needs) { Ok(it) } else { Err(StorageFull.into()) })
+    };
     let built = async {
         replica.note_audit().await?;
-        let disk = replica.threads.run(Store::disk_usage).await?.map_err(io_error)?;
-        let (free, measured) = (disk.free.unwrap_or(u64::MAX), Arc::clone(&measured));
-        let metered = move |to: &mut dyn Write| {
-            let mut to = Metered { to, len: 0, limit: free.saturating_sub(disk.segment) / 4 };
-            let (rows, written) = RowKeys::measure(|| write(&mut to));
-            // The snapshot and its spare, the new rows in pages that may be half empty, and the log meanwhile.
-            let needs = 2 * to.len + 2 * rows.max(to.len) + disk.segment;
-            let (_, fits) = *measured.get_or_init(|| (needs, needs <= free));
-            written.and(if fits { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) })
-        };
-        snapshots.build(&covers, metered).await
+        snapshots.build_with_change(&covers, metered).await
     };
-    let built = built.await;
-    let (needs, fits) = measured.get().copied().unwrap_or((1, true));
-    let is_full = built.as_ref().is_err_and(is_full);
-    store.keyring().set_rows_lack(is_full.then_some(needs));
-    if is_full && fits {
-        replica.put_off_snapshots(true);
+    let (built, (needs, len)) = (built.await, measured.get().copied().unwrap_or(([1, 0], 0)));
+    let mut lacks = Vec::new();
+    if built.as_ref().is_err_and(is_full) {
+        if room.has(needs) {
+            replica.put_off_snapshots(true);
+        }
+        if room.has(needs) || room.log.free < needs[0] {
+            // An ordinary snapshot that was put off goes first, once there is room.
+            lacks.push((needs[0] + len, room.log.dir.clone()));
+        }
+        let database = room.database.iter().filter(|it| it.free < needs[1]);
+        // With the rows that are written meanwhile.
+        lacks.extend(database.map(|it| (needs[1] + room.segment, it.dir.clone())));
     }
+    store.keyring().set_rows_lack(lacks);
     match built {
-        Err(error) if store.is_shortage(&error) => Ok(None),
-        built => built.map(Some),
+        Err(error) if store.is_shortage(&error) => Ok(Err(PutOff::Room(needs))),
+        built => built.map(Ok),
     }
 }
 

@@ -120,6 +120,7 @@ macro_rules! node_dir {
             }
 
             clients!();
+            copies!();
             health!();
             links!();
             migration!();

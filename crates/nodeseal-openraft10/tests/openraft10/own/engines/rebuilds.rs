@@ -2,18 +2,25 @@
 
 macro_rules! rebuilds {
     () => {
+        /// Opens a node whose database is in `dir`.
+        async fn with_database(group: &Group, id: u64, dir: &std::path::Path, opens: Opens) -> (Manager, Rows) {
+            let (node, keyring) = group.keyring(id).await;
+            let (kind, keys) = (if id == 2 { Kind::Sqlite } else { Kind::Redb }, keyring.row_keys(Some(DATABASE.as_ref())));
+            let mut rows = Rows::in_database(Database::open(kind, &dir.join(id.to_string()), keys));
+            rows.opens = opens;
+            let (config, network) = (adapter::config().into(), group.network.clone());
+            let manager = Manager::open_with(id, config, network, node, keyring, rows.clone()).await.unwrap();
+            group.network.0.lock().unwrap().insert(id, manager.clone());
+            (manager, rows)
+        }
+
         /// Opens each node on a disk with a size, and with a database in `dir`.
         async fn with_databases(group: &mut Group, dir: &std::path::Path) -> Vec<(Manager, Rows, Disk)> {
             let mut nodes = Vec::new();
             for (id, at) in (1..).zip(0..group.dirs.len()) {
                 let (disk, alerts) = (Disk::of(&group.disks[at], u64::MAX / 4), group.sender.clone());
                 group.dirs[at] = disk.dir(id, move |alert| drop(alerts.send(alert)));
-                let (node, keyring) = group.keyring(id).await;
-                let kind = if id == 2 { Kind::Sqlite } else { Kind::Redb };
-                let rows = Rows::in_database(Database::open(kind, &dir.join(id.to_string()), keyring.row_keys()));
-                let (config, network) = (adapter::config().into(), group.network.clone());
-                let manager = Manager::open_with(id, config, network, node, keyring, rows.clone()).await.unwrap();
-                group.network.0.lock().unwrap().insert(id, manager.clone());
+                let (manager, rows) = with_database(group, id, dir, Opens::InSave).await;
                 nodes.push((manager, rows, disk));
             }
             nodes[0].0.initialize_all((1..).take(nodes.len())).await;
@@ -36,7 +43,7 @@ macro_rules! rebuilds {
             let leak = KeyIntent::leak(&UnlockKey::generate().unwrap());
             until(async || all[0].change_keys("alice", &leak).await.is_ok()).await;
             for manager in &all {
-                let names_space = |it: &Duty| matches!(it, Duty::MakeRoom(bytes) if (6 * MIB..9 * MIB).contains(bytes));
+                let names_space = |it: &Duty| matches!(it, Duty::MakeRoom(bytes, _) if (6 * MIB..9 * MIB).contains(bytes));
                 until(async || manager.duties().await.unwrap().iter().any(names_space)).await;
             }
             write(&all, "meanwhile").await;
@@ -56,6 +63,25 @@ macro_rules! rebuilds {
             }
             assert_eq!(loads(), [1, 1, 1]);
             assert!(nodes.iter().all(|it| it.1.all().ends_with(&["meanwhile".to_owned()])));
+        }
+
+        #[tokio::test(flavor = "multi_thread")]
+        async fn a_call_that_a_rebuild_outlasts_does_not_blame_the_leader() {
+            let (mut group, dir) = (Group::made(1), tempfile::tempdir().unwrap());
+            let nodes = with_databases(&mut group, dir.path()).await;
+            let (manager, database) = (&nodes[0].0, nodes[0].1.database.as_ref().unwrap());
+            write(std::slice::from_ref(manager), "row").await;
+            database.holds_loads.store(true, SeqCst);
+            let leak = KeyIntent::leak(&UnlockKey::generate().unwrap());
+            let meanwhile = async {
+                until(async || database.loads.load(SeqCst) == 1).await;
+                let late = manager.clone().with_deadline(Duration::from_millis(100)).change_keys("alice", &leak).await;
+                database.holds_loads.store(false, SeqCst);
+                late
+            };
+            let (changed, late) = tokio::join!(manager.change_keys("alice", &leak), meanwhile);
+            assert!(matches!(&late, Err(ManagerError::Failed(it)) if it.kind() == io::ErrorKind::TimedOut), "{late:?}");
+            changed.unwrap();
         }
 
         #[tokio::test(flavor = "multi_thread")]
