@@ -50,7 +50,8 @@ pub enum KeyChange<'a> {
     /// **Replace or remove the flagged slots, and then rotate every tenant.** Each flagged slot that goes counts as
     /// another leak, and a tenant refuses to seal until it has rotated after the last one.
     Leaked(&'a UnlockKey),
-    /// Adds or replaces the recovery key.
+    /// Adds the recovery key, or replaces one that a leak has exposed. It fails if there is any other: remove that one
+    /// first, with [`KeyChange::RemoveSlot`].
     SetRecovery(&'a RecoveryCard),
     /// Adds or replaces the passphrase. The costs must be between [`Costs::FLOOR`] and [`Costs::CEILING`].
     SetPassphrase(&'a Passphrase, Costs),

@@ -18,6 +18,10 @@ pub(super) const SPENT: Misuse =
 const OPENED: Misuse = Misuse::State(
     "this slot opened the keys, and no other is known to: unlock them with another first",
 );
+const ENROLLED: Misuse = Misuse::State(
+    "another recovery key is enrolled, and would stop working: to replace it, first remove it with \
+     KeyChange::RemoveSlot",
+);
 
 #[derive(Clone)]
 pub(super) struct Slots {
@@ -173,6 +177,12 @@ impl Slots {
         // A recovery card, unlike a passphrase or a provider, does not show that anybody has its secret.
         if new.head.kind.follows_record() {
             self.spare_opened(replaced)?;
+            let is_voided = |(old, exposed): &(Arc<Slot>, bool)| {
+                replaced(old) && !exposed && !old.card.same(&new.card)
+            };
+            if self.held.iter().any(is_voided) {
+                return Err(ENROLLED.into());
+            }
         }
         let dropped = self.drop_if(replaced);
         self.push(new)?;

@@ -137,6 +137,22 @@ fn a_recovery_key_replaces_a_lost_unlock_key_and_cannot_remove_itself() {
 }
 
 #[test]
+fn a_second_recovery_key_does_not_void_the_first() {
+    let mut node = Node::new(&["t"]);
+    let (first, second) = (RecoveryKey::generate().unwrap(), RecoveryKey::generate().unwrap());
+    node.change(KeyChange::SetRecovery(&first.card()));
+    for key in [&second, &first] {
+        refused!(node.try_change(KeyChange::SetRecovery(&key.card())), Misuse(State(_)));
+    }
+    DataKeys::unlock(&node.stored, "prod", &first).unwrap();
+
+    node.change(KeyChange::RemoveSlot(&node.keys.status().slots[1]));
+    node.change(KeyChange::SetRecovery(&second.card()));
+    refused!(DataKeys::unlock(&node.stored, "prod", &first), WrongKey);
+    DataKeys::unlock(&node.stored, "prod", &second).unwrap();
+}
+
+#[test]
 fn providers_are_replaced_by_name_up_to_four() {
     let mut node = Node::new(&["t"]);
     ["a", "b", "c", "d"].iter().for_each(|name| set_provider(&mut node, name, 1).unwrap());

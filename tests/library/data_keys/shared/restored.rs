@@ -37,6 +37,23 @@ fn a_node_notices_a_recovery_key_that_was_removed_before_it_started() {
 }
 
 #[test]
+fn the_replacement_of_a_recovery_key_is_repeated_after_a_restore() {
+    let (db, keys) = filled();
+    let (old, new) = (RecoveryKey::generate().unwrap(), RecoveryKey::generate().unwrap());
+    ok(keys.change(KeyChange::SetRecovery(&old.card())));
+    let before = backup(&db);
+    for _ in 0..2 {
+        *db.rows() = before.clone();
+        refused!(block_on(keys.change(KeyChange::SetRecovery(&new.card()))), Misuse(State(_)));
+        remove_second_method(&keys);
+        ok(keys.change(KeyChange::SetRecovery(&new.card())));
+        ok(keys.put("secrets", "0", b"0"));
+        refused!(DataKeys::unlock(&row(&db, KEYS, ""), "prod", &old), WrongKey);
+        DataKeys::unlock(&row(&db, KEYS, ""), "prod", &new).unwrap();
+    }
+}
+
+#[test]
 fn the_count_of_leaks_shows_that_an_exposed_provider_is_back() {
     let (db, keys) = filled();
     add_provider(&keys);
