@@ -57,6 +57,11 @@ fn has_code(error: &sqlx::Error, codes: &[&str]) -> bool {
         .is_some_and(|code| codes.contains(&&*code))
 }
 
+/// A write that was deserialized has lost `as_caller`, but only a `put` overwrites.
+const fn is_put(write: &GuardedWrite) -> bool {
+    write.as_caller || write.overwrites
+}
+
 fn altered(table: &Table) -> String {
     format!("{} did not store a row as it was given: check its triggers", table.name)
 }
@@ -299,15 +304,11 @@ impl Database for Postgres {
     }
 
     async fn write(&self, write: &GuardedWrite) -> DatabaseResult<usize> {
-        self.put_or_swap(write, write.overwrites).await
-    }
-
-    async fn write_as_tenant(&self, write: &GuardedWrite) -> DatabaseResult<usize> {
-        self.put_or_swap(write, true).await
+        self.put_or_swap(write, is_put(write)).await
     }
 
     async fn write_skipping_locked(&self, write: &GuardedWrite) -> DatabaseResult<usize> {
-        if write.overwrites || write.changes_keys() {
+        if is_put(write) || write.changes_keys() {
             return self.write(write).await;
         }
         self.swap(write, Old::BytesUnlessLocked).await

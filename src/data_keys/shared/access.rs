@@ -127,7 +127,8 @@ pub(super) async fn swap_with(
     rows: Vec<RowChange>,
     on_lock: OnLock,
 ) -> Result<usize> {
-    let mut write = GuardedWrite { guards, label: label.to_owned(), rows, overwrites: false };
+    let mut write =
+        GuardedWrite { guards, label: label.to_owned(), rows, overwrites: false, as_caller: false };
     let changed = match on_lock {
         OnLock::Wait => db.write(&write).await,
         OnLock::Skip => db.write_skipping_locked(&write).await,

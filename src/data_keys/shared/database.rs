@@ -113,34 +113,6 @@ pub trait Database: Send + Sync {
         self.write(write)
     }
 
-    /// Like [`Database::write`], for the one row of a tenant's [`put`](super::SharedKeys::put). Where row-level security
-    /// applies, it has the rights of [`Database::get`]. By default, it calls `write`.
-    ///
-    /// It may also write if the row is absent, or begins with the same [`HEAD_LEN`](crate::data_keys::HEAD_LEN) bytes
-    /// as its old ones. Those name the DEK, and so the tenant. A row that is not sealed belongs to no tenant, so it may
-    /// count as absent. Keep such old bytes, and their hash, out of a query's text.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// # use nodeseal::data_keys::{Database, DatabaseResult, GuardedWrite};
-    /// # async fn example(db: &impl Database, write: &GuardedWrite) -> DatabaseResult<()> {
-    /// if db.write_as_tenant(write).await? == 0 {
-    ///     println!("the keys or the row have changed");
-    /// }
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Database::write`].
-    fn write_as_tenant(
-        &self,
-        write: &GuardedWrite,
-    ) -> impl Future<Output = DatabaseResult<usize>> + Send {
-        self.write(write)
-    }
-
     /// Like [`Database::get`], for the library's own reads. Where row-level security applies, it sees what
     /// [`Database::page`] sees. By default, it calls `get`.
     fn get_unfiltered(
@@ -249,8 +221,19 @@ pub struct GuardedWrite {
     pub label: String,
     /// The changes, with distinct ids.
     pub rows: Vec<RowChange>,
-    /// `true` for the cluster's [`put`](super::SharedKeys::put): each row gets new bytes, whatever its old ones are.
+    /// `true` if each row gets new bytes, whatever its old ones are, as in a [`put`](super::SharedKeys::put) where there
+    /// are no tenants.
     pub overwrites: bool,
+    /// `true` for the one row of a [`put`](super::SharedKeys::put). Where row-level security applies, the write has the
+    /// rights of [`Database::get`]. Any other database can ignore this flag. It is never serialized, and reads back as
+    /// `false`.
+    ///
+    /// The database may then also write if the row is absent, or begins with the same
+    /// [`HEAD_LEN`](crate::data_keys::HEAD_LEN) bytes as its old ones. Those name the DEK, and so the owner. A row that is
+    /// not sealed has no owner, so it may count as absent. Keep such old bytes, and their hash, out of a query's text.
+    // Raft logs hold the other fields in formats that have no room for one more.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub as_caller: bool,
 }
 
 /// The change of one row in a [`GuardedWrite`].

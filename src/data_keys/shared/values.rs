@@ -55,12 +55,9 @@ impl<D: Database> SharedKeys<D> {
             }
             row.new = Some(new);
             let (guards, label) = (parent.guards(&owner), label.to_owned());
-            let write = GuardedWrite { guards, label, rows: vec![row], overwrites };
-            let changed = match overwrites {
-                true => self.db.write(&write).await,
-                false => self.db.write_as_tenant(&write).await,
-            };
-            if changed.map_err(Error::Database)? != 0 {
+            let write =
+                GuardedWrite { guards, label, rows: vec![row], overwrites, as_caller: true };
+            if self.db.write(&write).await.map_err(Error::Database)? != 0 {
                 return Ok(());
             }
         }

@@ -184,5 +184,11 @@ fn a_serialized_write_keeps_its_fields() {
         );
         assert_eq!((&*write.label, write.overwrites), ("secrets", true));
         assert_eq!((&*row.id, &row.old, &row.new), (&b"id"[..], &None, &Some(b"new".to_vec())));
+        assert!(!write.as_caller);
+        for as_caller in [false, true] {
+            let write = GuardedWrite { as_caller, ..write.clone() };
+            assert_eq!(serde_json::to_string(&write).unwrap(), text(&forms["json"]));
+            assert_eq!(postcard::to_allocvec(&write).unwrap(), unhex(&forms["postcard"]));
+        }
     }
 }

@@ -93,8 +93,13 @@ impl Subject for Memory {
         };
         before_commit();
         let rows = vec![RowChange { id: id.into(), old: None, new: Some(sealed) }];
-        let write =
-            GuardedWrite { guards: guards.0, label: SECRETS.into(), rows, overwrites: true };
+        let write = GuardedWrite {
+            guards: guards.0,
+            label: SECRETS.into(),
+            rows,
+            overwrites: true,
+            as_caller: true,
+        };
         block_on(self.write(&write)).unwrap() == 1
     }
 }

@@ -17,7 +17,13 @@ fn change(id: &[u8], old: Option<&[u8]>, new: Option<&[u8]>) -> RowChange {
 }
 
 fn unguarded(label: &str, rows: Vec<RowChange>) -> GuardedWrite {
-    GuardedWrite { guards: Vec::new(), label: label.into(), rows, overwrites: false }
+    GuardedWrite {
+        guards: Vec::new(),
+        label: label.into(),
+        rows,
+        overwrites: false,
+        as_caller: false,
+    }
 }
 
 fn new_keys() -> (Vec<u8>, DataKeys) {
@@ -87,8 +93,11 @@ pub(super) fn swaps(subject: &impl Subject) {
         }
         for (len, is_put) in [(200, false), (200, true), (70_000, false), (70_000, true)] {
             let (new, overwrites) = (sealed(len), is_put && label == SECRETS);
-            let write =
-                GuardedWrite { overwrites, ..unguarded(label, vec![change(id, None, Some(&new))]) };
+            let write = GuardedWrite {
+                overwrites,
+                as_caller: overwrites,
+                ..unguarded(label, vec![change(id, None, Some(&new))])
+            };
             let is_stored = subject.block_on(db.1.write(&write)).is_ok();
             assert!(db.get(label, id) == is_stored.then_some(new), "{label}: a value was cut");
             db.set(label, id, None);
@@ -97,10 +106,11 @@ pub(super) fn swaps(subject: &impl Subject) {
     // A tenant has read one of these, and the row has become another tenant's.
     let (ours, theirs) = (sealed(1), new_keys().1.seal(SECRETS, "", b"").unwrap());
     for old in [None, Some(&b"plain"[..]), Some(&ours)] {
-        let write = unguarded(SECRETS, vec![change(&id, old, Some(&sealed(2)))]);
+        let rows = vec![change(&id, old, Some(&sealed(2)))];
+        let write = GuardedWrite { as_caller: true, ..unguarded(SECRETS, rows) };
         for (found, changed) in [(Some(&theirs[..]), 0), (old, 1)] {
             other.set(SECRETS, &id, found);
-            assert_eq!(subject.block_on(db.1.write_as_tenant(&write)).unwrap(), changed);
+            assert_eq!(db.write(&write), changed);
             assert_eq!(db.get(SECRETS, &id).as_deref() == found, changed == 0, "a tenant's put");
         }
     }
@@ -118,14 +128,17 @@ pub(super) fn guards(subject: &impl Subject) {
     rows.iter().for_each(|(label, id, bytes)| other.set(label, id, Some(bytes)));
     let guards = rows.map(|(label, id, bytes)| RowGuard::new(label, id, bytes));
     let writes = |call: &str| {
-        let overwrites = call == "put";
+        let (overwrites, as_caller) = (call == "put", matches!(call, "put" | "tenant"));
         let (old, new) = (db.get(SECRETS, &id), keys.seal(SECRETS, &id, b"value").unwrap());
         let rows = vec![change(&id, old.as_deref().filter(|_| !overwrites), Some(&new))];
-        let write =
-            GuardedWrite { guards: guards.to_vec(), overwrites, ..unguarded(SECRETS, rows) };
+        let write = GuardedWrite {
+            guards: guards.to_vec(),
+            overwrites,
+            as_caller,
+            ..unguarded(SECRETS, rows)
+        };
         let changed = match call {
             "skipping" => subject.block_on(db.1.write_skipping_locked(&write)).unwrap(),
-            "tenant" => subject.block_on(db.1.write_as_tenant(&write)).unwrap(),
             _ => db.write(&write),
         };
         let is_written = changed == 1;

@@ -147,7 +147,13 @@ async fn a_write_whose_answer_is_lost_is_not_repeated() {
 
     // A repetition would report that the row was not written.
     let rows = vec![RowChange { id: "b".into(), old: None, new: Some("b".into()) }];
-    let write = GuardedWrite { guards: Vec::new(), label: "s".into(), rows, overwrites: false };
+    let write = GuardedWrite {
+        guards: Vec::new(),
+        label: "s".into(),
+        rows,
+        overwrites: false,
+        as_caller: false,
+    };
     let write = async |db: Etcd| db.write(&write).await;
     assert!(with_lost_answer(&cluster, arrival("/s/b"), write).await.is_err());
 }

@@ -1,5 +1,7 @@
 //! Rows that a scan might not see.
 
+use nodeseal::data_keys::{Database, DatabaseResult, GuardedWrite};
+
 use super::*;
 
 #[tokio::test]
@@ -52,6 +54,55 @@ async fn row_level_security_fails_a_scan_unless_its_role_sees_all() {
 
     site.run("DELETE FROM nodeseal_keys; DROP POLICY some_rows ON secrets").await;
     assert_eq!(sql_state(start(&pool, tables()).await), "42501");
+}
+
+/// Forwards only the methods that have no default.
+struct Wrapper(Postgres);
+
+impl Database for Wrapper {
+    fn labels(&self) -> Vec<String> {
+        self.0.labels()
+    }
+
+    async fn get(&self, label: &str, id: &[u8]) -> DatabaseResult<Option<Vec<u8>>> {
+        self.0.get(label, id).await
+    }
+
+    async fn page(
+        &self,
+        label: &str,
+        after: Option<&[u8]>,
+    ) -> DatabaseResult<Vec<(Vec<u8>, Vec<u8>)>> {
+        self.0.page(label, after).await
+    }
+
+    async fn write(&self, write: &GuardedWrite) -> DatabaseResult<usize> {
+        self.0.write(write).await
+    }
+}
+
+#[tokio::test]
+async fn row_level_security_applies_to_a_put_through_a_wrapper() {
+    let site = Site::new("").await;
+    site.node().await.create_tenant("acme").await.unwrap();
+    site.run(
+        r#"CREATE ROLE "Keeper" BYPASSRLS; CREATE ROLE app LOGIN PASSWORD 'app' IN ROLE "Keeper";
+        GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO "Keeper";
+        ALTER TABLE secrets ENABLE ROW LEVEL SECURITY;
+        CREATE POLICY some_rows ON secrets USING (id::int <= 100)"#,
+    )
+    .await;
+    let options = (*site.pool.connect_options()).clone().username("app").password("app");
+    let pool = PgPoolOptions::new().max_connections(1).connect_with(options).await.unwrap();
+    let db = Wrapper(Postgres::new(pool, tables().role("Keeper")).await.unwrap());
+    let options = StartOptions::new("prod").key(key(1)).tenants("tenants");
+    let keys = SharedKeys::start(db, options).await.unwrap();
+
+    for (keys, allowed) in [(keys.tenant("acme"), "1"), (keys, "2")] {
+        keys.put("secrets", allowed, b"").await.unwrap();
+        assert_eq!(sql_state(keys.put("secrets", "101", b"").await), "42501");
+    }
+    assert_eq!(site.psql("SELECT string_agg(id, ' ' ORDER BY id) FROM secrets"), "1 2");
 }
 
 #[tokio::test]

@@ -170,3 +170,14 @@ fn a_tenant_outlasts_its_own_writers_of_the_same_row() {
     ok(node.tenant("acme").put("secrets", "acme/0", b"last"));
     assert_eq!(ok(keys.tenant("acme").get("secrets", "acme/0")).unwrap().expose(), b"last");
 }
+
+#[test]
+fn a_wrapper_that_forwards_only_write_passes_on_whose_write_it_is() {
+    let db = unsealed();
+    let keys = raced(&db, 1000, |db, write| {
+        assert_eq!(write.as_caller, write.rows[0].id.ends_with(b"put"));
+        commit(db, write)
+    });
+    ["put", "acme/put"].iter().for_each(|id| ok(owner(&keys, id).put("secrets", id, b"")));
+    assert_eq!(ok(keys.migrate(tenant_of)).replaced, 9);
+}

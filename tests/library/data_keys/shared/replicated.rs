@@ -107,6 +107,7 @@ impl Subject for Replica {
             label: "secrets".into(),
             rows,
             overwrites: true,
+            as_caller: true,
         }) == 1
     }
 }
