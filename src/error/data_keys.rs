@@ -142,7 +142,7 @@ impl fmt::Display for DataKeysError {
             ),
             Self::Foreign => f.write_str(
                 "the bytes belong to another set of keys: check the database and the tenant; to write \
-                 another tenant's row, delete it first",
+                 a row of the cluster or of a tenant as another owner, delete it first",
             ),
             Self::Disabled(id) => {
                 write!(f, "sealed under DEK {id}, which is disabled: enable it, then re-seal")

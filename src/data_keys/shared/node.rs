@@ -1,6 +1,7 @@
 //! The keys that a node has loaded, and the rules for replacing them. Nothing here uses the database.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -20,6 +21,8 @@ const BACKOFF: Duration = Duration::from_secs(1);
 pub(super) struct Node {
     pub(super) options: StartOptions,
     pub(super) labels: Vec<String>,
+    /// The options name tenants, or this node has found some, or could not look.
+    pub(super) expects_tenants: AtomicBool,
     worker: Worker,
     state: Mutex<State>,
 }
@@ -68,7 +71,8 @@ impl Node {
         let (refused, abandoned, recent, opened_by_dropped) = Default::default();
         let state =
             State { keys, unlockers, checked, refused, abandoned, recent, opened_by_dropped };
-        Ok(Self { options, labels, worker, state: Mutex::new(state) })
+        let expects_tenants = options.tenants.is_some().into();
+        Ok(Self { options, labels, expects_tenants, worker, state: Mutex::new(state) })
     }
 
     pub(super) fn keys(&self) -> Arc<DataKeys> {

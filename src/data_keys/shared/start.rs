@@ -16,6 +16,9 @@ impl<D: Database> SharedKeys<D> {
     /// Unlocks the stored keys, and declares the database's labels in them. If there are none, it reads all rows and
     /// then creates them. Nodes may do that at the same time. It migrates nothing. [`SharedKeys`] has an example.
     ///
+    /// Without [`StartOptions::tenants`], it reads one page of each label, to learn whether [`SharedKeys::put`] has rows
+    /// of tenants to spare.
+    ///
     /// # Errors
     ///
     /// Fails with:
@@ -52,6 +55,7 @@ impl<D: Database> SharedKeys<D> {
         if names.iter().any(|name| keys.node.keys().names.get(name).is_err()) {
             keys.change(KeyChange::Declare(&names)).await?;
         }
+        keys.look_for_tenants().await;
         Ok(keys)
     }
 }

@@ -1,6 +1,7 @@
 //! The census of all tables, for the parent and every tenant at once.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::access::{Owner, Pages};
 use super::database::Database;
@@ -147,7 +148,7 @@ impl<D: Database> SharedKeys<D> {
         self.load_owners(&mut survey).await.map(|()| survey.owners)
     }
 
-    fn check_all_mapped(&self, keys: &DataKeys) -> Result<()> {
+    pub(super) fn check_all_mapped(&self, keys: &DataKeys) -> Result<()> {
         keys.names.iter().filter(|name| !has_place(name)).try_for_each(|it| self.check_mapped(it))
     }
 
@@ -163,6 +164,7 @@ impl<D: Database> SharedKeys<D> {
             while pages.next(&*self.db).await? {
                 pages.rows.iter().for_each(|(_, stored)| counts.see(stored));
             }
+            self.node.expects_tenants.fetch_or(counts.has_tenants, Relaxed);
             tables.insert(label.clone(), counts);
         }
         Ok(tables)

@@ -1,9 +1,12 @@
-//! Creating and erasing tenants.
+//! Creating and erasing tenants, and keeping their rows apart.
 
-use super::access::swap;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::access::{Pages, swap};
 use super::database::{Database, RECORDS, RowChange};
 use super::{ATTEMPTS, SharedKeys};
-use crate::data_keys::head::Stamp;
+use crate::data_keys::DataKeys;
+use crate::data_keys::head::{Head, Kind, Stamp};
 use crate::error::{DataKeysError, Error, Result};
 
 /// Returns the id of the empty record which says that the tenant with these keys was erased.
@@ -77,5 +80,38 @@ impl<D: Database> SharedKeys<D> {
             }
         }
         Err(DataKeysError::Contended.into())
+    }
+
+    /// Looks at the first rows of each label, for a node that was not told of tenants. Their keys have a label of their
+    /// own, so one page shows them.
+    pub(super) async fn look_for_tenants(&self) {
+        for label in &self.node.labels {
+            if self.node.expects_tenants.load(Relaxed) {
+                return;
+            }
+            let mut pages = Pages::of(label);
+            // Row-level security may forbid the scan, which is no reason to refuse a start.
+            let is_unknown = pages.next(&*self.db).await.is_err();
+            let mut heads = pages.rows.iter().filter_map(|(_, stored)| Head::parse(stored).ok());
+            let is_found = heads.any(|head| head.of_tenant || head.kind == Kind::Tenant);
+            self.node.expects_tenants.fetch_or(is_unknown || is_found, Relaxed);
+        }
+    }
+
+    /// Returns `true` if a `put` under these keys of the cluster need not ask whose row it replaces.
+    pub(super) fn overwrites(&self, parent: &DataKeys) -> bool {
+        // A label that this node lacks may be that of the tenants' keys.
+        let has_none =
+            || !self.node.expects_tenants.load(Relaxed) && self.check_all_mapped(parent).is_ok();
+        self.tenant.is_none() && (self.node.options.adopts_tenants || has_none())
+    }
+
+    /// Returns `true` if `writer` must not replace the row with this head.
+    pub(super) fn is_foreign(&self, head: Head, writer: &DataKeys) -> bool {
+        match (head.of_tenant, writer.is_tenant()) {
+            (true, true) => !writer.set.holds(head.dek),
+            (false, false) => head.kind == Kind::Tenant,
+            _ => !self.node.options.adopts_tenants,
+        }
     }
 }

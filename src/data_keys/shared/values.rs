@@ -10,34 +10,36 @@ use crate::data_keys::head::{self, Head};
 use crate::error::{DataKeysError, Error, Misuse, Result};
 use crate::secret::SecretBytes;
 
-/// The number of times that a tenant tries to write a row. All but one of the row's writers may lose each round.
+/// The number of times that a `put` tries to replace the row that it has read. All but one of the row's writers may lose each round.
 const RACES: usize = 1024;
 
 impl<D: Database> SharedKeys<D> {
     /// Seals `value`, and inserts or overwrites the row `id` under `label`. [`SharedKeys`] has an example.
     ///
-    /// A [tenant](SharedKeys::tenant) reads the row first, and never overwrites another tenant's value. The cluster's own
-    /// handle overwrites any row.
+    /// The cluster and its [tenants](SharedKeys::tenant) never overwrite each other's values, except under
+    /// [`StartOptions::adopting_tenants`](super::StartOptions::adopting_tenants). For that, it reads the row first. It
+    /// saves that read in a database without tenants, if this node can scan every declared label.
     ///
     /// # Errors
     ///
     /// Fails like [`DataKeys::seal`](crate::DataKeys::seal), with [`DataKeysError::Unmapped`] or
     /// [`DataKeysError::NoTenant`], or with [`Misuse::State`] for the label of tenants.
     ///
-    /// A tenant gets [`DataKeysError::Foreign`] if a tenant sealed the row under a DEK that this one does not hold. That
-    /// includes the rows of an erased tenant: delete those before you use their ids again.
+    /// It fails with [`DataKeysError::Foreign`] if the row has another owner. That includes the rows of an erased tenant:
+    /// delete those before you use their ids again.
     pub async fn put(&self, label: &str, id: impl AsRef<[u8]>, value: &[u8]) -> Result<()> {
         self.check_mapped(label)?;
-        let (id, overwrites, mut foreign) = (id.as_ref(), self.tenant.is_none(), None);
-        for attempt in 0..if overwrites { ATTEMPTS } else { RACES } {
+        let (id, mut foreign) = (id.as_ref(), None);
+        for attempt in 0..if self.overwrites(&self.node.keys()) { ATTEMPTS } else { RACES } {
+            let is_fresh = attempt == 0 && self.node.may_write();
+            let parent =
+                if is_fresh { Owner::parent(self.node.keys()) } else { self.parent().await? };
+            let overwrites = self.overwrites(&parent.keys);
             let mut row = RowChange { id: id.to_owned(), old: None, new: None };
             if !overwrites {
                 // Before the tenant's keys, so that these are at least as new as its row.
                 row.old = self.db.get(label, id).await.map_err(Error::Database)?;
             }
-            let is_fresh = attempt == 0 && self.node.may_write();
-            let parent =
-                if is_fresh { Owner::parent(self.node.keys()) } else { self.parent().await? };
             let owner = self.owner(&mut Direct::AsCaller, &parent).await;
             let sealed = owner.and_then(|owner| Ok((self.seal(&owner, label, id, value)?, owner)));
             if sealed.is_err() && self.is_outdated(&parent).await? {
@@ -45,7 +47,7 @@ impl<D: Database> SharedKeys<D> {
             }
             let (new, owner) = sealed?;
             let head = row.old.as_deref().and_then(|old| Head::parse(old).ok());
-            if head.is_some_and(|head| head.of_tenant && !owner.keys.set.holds(head.dek)) {
+            if head.is_some_and(|head| self.is_foreign(head, &owner.keys)) {
                 // Its own row may have been re-sealed, and the DEK destroyed, since it was read.
                 if foreign == row.old {
                     return Err(DataKeysError::Foreign.into());
@@ -66,7 +68,7 @@ impl<D: Database> SharedKeys<D> {
 
     /// Guards the caller's transaction, and returns the sealed value to store in it as the row `id` under `label`.
     /// Discard the bytes if the transaction, or the savepoint around this call, is rolled back. It does not read that row,
-    /// so your statement decides whether another tenant's value is overwritten.
+    /// so your statement decides whether another owner's value is overwritten.
     ///
     /// # Examples
     ///

@@ -145,8 +145,8 @@ fn a_node_does_not_follow_a_slow_read_back_to_older_keys() {
 }
 
 #[test]
-fn a_tenant_spares_the_value_that_another_writes_meanwhile() {
-    for id in ["absent", "0", "acme/0"] {
+fn a_put_spares_the_value_that_another_tenant_writes_meanwhile() {
+    for id in ["absent", "0", "acme/absent", "acme/0"] {
         let (db, keys) = filled();
         ok(keys.create_tenant("globex"));
         let node = raced(&db, 1, |db, write| {
@@ -155,7 +155,7 @@ fn a_tenant_spares_the_value_that_another_writes_meanwhile() {
             ok(start(db, options(1)).tenant("globex").put("secrets", id, b"first"));
             commit(db, write)
         });
-        refused!(block_on(node.tenant("acme").put("secrets", id, b"late")), DataKeys(Foreign));
+        refused!(block_on(owner(&node, id).put("secrets", id, b"late")), DataKeys(Foreign));
         assert_eq!(ok(keys.tenant("globex").get("secrets", id)).unwrap().expose(), b"first");
     }
 }
