@@ -9,6 +9,7 @@ mod changes;
 mod database;
 mod destroy;
 mod disabled;
+mod drill;
 mod maintain;
 mod migrate;
 mod node;

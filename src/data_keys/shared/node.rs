@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use super::drill::Drills;
 use super::options::StartOptions;
 use super::unlocker::Unlockers;
 use super::worker::{Worker, lock};
@@ -23,6 +24,7 @@ pub(super) struct Node {
     pub(super) labels: Vec<String>,
     /// The options name tenants, or this node has found some, or could not look.
     pub(super) expects_tenants: AtomicBool,
+    pub(super) drills: Drills,
     worker: Worker,
     state: Mutex<State>,
 }
@@ -72,7 +74,8 @@ impl Node {
         let state =
             State { keys, unlockers, checked, refused, abandoned, recent, opened_by_dropped };
         let expects_tenants = options.tenants.is_some().into();
-        Ok(Self { options, labels, expects_tenants, worker, state: Mutex::new(state) })
+        let drills = Drills::default();
+        Ok(Self { options, labels, expects_tenants, drills, worker, state: Mutex::new(state) })
     }
 
     pub(super) fn keys(&self) -> Arc<DataKeys> {

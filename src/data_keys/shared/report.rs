@@ -73,6 +73,13 @@ pub enum DatabaseDuty {
     /// The maintenance does not do that itself: it cannot know whether the providers of the other nodes, which may be
     /// down, decrypt with the new key.
     RenewSlot(String),
+    /// The provider with this name no longer opens its slot, as after a deleted key or a changed policy. Restart no node
+    /// that needs it. Restore its access, or call [`set_provider`](super::SharedKeys::set_provider) on a running node.
+    DeadSlot(String),
+    /// This node has a provider with this name, which has no slot. If the provider has leaked or was removed on purpose,
+    /// take it out of the node's options. Otherwise call [`set_provider`](super::SharedKeys::set_provider). It is listed
+    /// after all other duties.
+    MissingSlot(String),
 }
 
 impl fmt::Display for DatabaseDuty {
@@ -93,6 +100,17 @@ impl fmt::Display for DatabaseDuty {
                 f,
                 "the slot {name} is under an earlier key of its service: keep that key until every \
                  node's provider has the new one, and you have renewed the slot (SharedKeys::set_provider)"
+            ),
+            Self::DeadSlot(name) => write!(
+                f,
+                "the provider {name} no longer opens its slot: restart no node that needs it, and unless \
+                 you shut it out on purpose, restore its access or enroll it again (SharedKeys::set_provider)"
+            ),
+            Self::MissingSlot(name) => write!(
+                f,
+                "the provider {name} has no slot, so it starts no node: if it has leaked or was removed \
+                 on purpose, do not enroll it, and take it out of this node's configuration; otherwise \
+                 enroll it (SharedKeys::set_provider)"
             ),
             Self::KeepUnlockKey => f.write_str(
                 "two unlock keys are valid: give every node the new one, then drop the old one \

@@ -12,7 +12,7 @@ use crate::key::{Card, Credential, CredentialRef, UnlockKey};
 use crate::keyring::{Answer, Provider, Slot, SlotStatus, Way, WayError, is_stale};
 
 /// The longest that a status or a list of duties waits for each answer of a provider.
-const STATUS_WAIT: Duration = Duration::from_secs(5);
+pub(super) const STATUS_WAIT: Duration = Duration::from_secs(5);
 
 type Fingerprint = [u8; 16];
 

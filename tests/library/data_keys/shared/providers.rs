@@ -17,6 +17,9 @@ const WITHIN: Duration = Duration::from_secs(600);
 struct Service {
     is_down: AtomicBool,
     errs: AtomicBool,
+    refuses: AtomicBool,
+    is_of_boot: AtomicBool,
+    unwraps: AtomicU8,
     is_alias: AtomicBool,
     oldest: AtomicU8,
     newest: AtomicU8,
@@ -29,11 +32,19 @@ impl Provider for Service {
     }
 
     fn unwrap(&self, context: &[u8], blob: &[u8]) -> Result<SecretKey, WayError> {
+        self.unwraps.fetch_add(1, Relaxed);
         let known = self.oldest.load(Relaxed)..=self.newest.load(Relaxed);
         if self.is_down.load(Relaxed) || !known.contains(&blob[0]) {
             return Err(WayError::Gone("down, or deleted".into()));
         }
+        if self.refuses.load(Relaxed) {
+            return Err(WayError::Refused("the policy forbids it".into()));
+        }
         Token(blob[0] + u8::from(self.errs.load(Relaxed))).unwrap(context, &blob[1..])
+    }
+
+    fn depends_on_boot(&self) -> bool {
+        self.is_of_boot.load(Relaxed)
     }
 
     fn is_stale(&self, blob: &[u8]) -> bool {
@@ -204,4 +215,78 @@ fn no_renewal_is_due_if_it_would_not_help_or_the_slot_is_exposed() {
         matches!(duties[..], [DatabaseDuty::ReplaceSlot(_), DatabaseDuty::Maintain]),
         "{duties:?}"
     );
+}
+
+#[test]
+fn a_dead_slot_is_a_duty_until_it_opens_again_and_an_outage_is_none() {
+    let faults: [fn(&Service) -> &AtomicBool; 2] = [|it| &it.refuses, |it| &it.errs];
+    for fault in faults {
+        let (db, keys) = filled();
+        let service = enroll(&keys);
+        let node = start(&db, by(&service));
+        fault(&service).store(true, Relaxed);
+        service.is_down.store(true, Relaxed);
+        assert_eq!(ok(node.maintain()).duties, []);
+
+        // A later outage does not hide the finding.
+        for is_down in [false, true] {
+            service.is_down.store(is_down, Relaxed);
+            for duties in [ok(node.maintain()).duties, ok(node.duties())] {
+                assert_eq!(duties, [DatabaseDuty::DeadSlot("kms".into())]);
+            }
+            assert!(block_on(SharedKeys::start(db.clone(), by(&service))).is_err());
+        }
+        service.is_down.store(false, Relaxed);
+        fault(&service).store(false, Relaxed);
+        assert_eq!(ok(node.maintain()).duties, []);
+    }
+}
+
+#[test]
+fn a_good_slot_is_tested_once_and_its_replacement_at_once() {
+    let (db, keys) = filled();
+    enroll(&keys);
+    let service = Arc::<Service>::default();
+    let node = start(&db, by(&service).key(key(1)));
+    for _ in 0..3 {
+        retire(&node);
+        assert_eq!(service.unwraps.load(Relaxed), 1);
+    }
+    enroll(&keys);
+    service.refuses.store(true, Relaxed);
+    assert_eq!(ok(node.maintain()).duties[0], DatabaseDuty::DeadSlot("kms".into()));
+}
+
+#[test]
+fn a_refusal_is_no_duty_if_the_node_would_still_start() {
+    let (db, keys) = filled();
+    let (new, old) =
+        (enroll(&keys), Arc::new(Service { refuses: true.into(), ..Service::default() }));
+    let node = start(&db, by(&old).provider("kms", new.clone(), WITHIN));
+    for is_down in [true, false] {
+        new.is_down.store(is_down, Relaxed);
+        assert_eq!(ok(node.maintain()).duties, []);
+    }
+
+    let node = start(&db, by(&new));
+    [&new.is_of_boot, &new.refuses].iter().for_each(|it| it.store(true, Relaxed));
+    assert_eq!(ok(node.maintain()).duties, []);
+}
+
+#[test]
+fn a_provider_without_a_slot_is_the_last_duty() {
+    let (db, _) = filled();
+    let (service, missing) = (Arc::<Service>::default(), DatabaseDuty::MissingSlot("kms".into()));
+    let node = start(&db, by(&service).key(key(1)));
+    assert_eq!(ok(node.maintain()).duties, std::slice::from_ref(&missing));
+    enroll(&node);
+    assert_eq!(ok(node.maintain()).duties, []);
+
+    ok(node.change(KeyChange::Leaked(&key(2))));
+    let duties = ok(node.maintain()).duties;
+    let DatabaseDuty::ReplaceSlot(slot) = &duties[0] else { panic!("{duties:?}") };
+    ok(node.change(KeyChange::RemoveSlot(slot)));
+    assert_eq!(ok(node.duties()), [DatabaseDuty::Maintain, missing.clone()]);
+    let duties = ok(node.maintain()).duties;
+    assert!(matches!(&duties[..], [DatabaseDuty::Destroy(_), last] if *last == missing));
 }
