@@ -83,6 +83,30 @@ fn a_migration_under_a_wrong_old_key_writes_nothing() {
 }
 
 #[test]
+fn a_late_row_beside_damaged_ones_is_sealed_by_hand_or_after_their_deletion() {
+    for deletes in [false, true] {
+        let (db, _) = filled();
+        (100..125).for_each(|n| set(&db, "secrets", &n.to_string(), b"damaged"));
+        set(&db, "secrets", "0", b"0");
+        let keys = start(&db, options(1).unsealed(|_, _, row| (row == b"0").then(|| row.into())));
+        let report = ok(keys.migrate(|_, _| None));
+        assert_eq!((report.replaced, report.left), (0, 26));
+        for (label, id, why) in report.listed {
+            use nodeseal::data_keys::DataKeysError::NoRowOpens;
+            match (matches!(why, nodeseal::Error::DataKeys(NoRowOpens)), deletes) {
+                (true, false) => {
+                    ok(keys.put(&label, &id, ok(keys.get(&label, &id)).unwrap().expose()))
+                }
+                (false, true) => drop(db.rows().remove(&(label, id))),
+                _ => {}
+            }
+        }
+        assert_eq!(ok(keys.migrate(|_, _| None)).left, if deletes { 0 } else { 25 });
+        assert_whole(&db, 1);
+    }
+}
+
+#[test]
 fn an_empty_row_is_no_evidence_for_or_against_the_old_key() {
     for (filled, is_right, starts) in [(3, true, true), (3, false, false), (0, true, true)] {
         let db = Memory::default();
