@@ -47,6 +47,8 @@ async fn main() -> DatabaseResult<()> {
         let options = StartOptions::new("prod")
             .key(key.clone())
             .tenants("tenants")
+            // So that the cluster's `put` reads nothing, as in a database without tenants.
+            .adopting_tenants()
             .unsealed(|_, _, it| Some(it.into()));
         let keys = SharedKeys::start(Postgres::new(pool.clone(), tables).await?, options).await?;
         Ok(Bench { pool: pool.clone(), keys })

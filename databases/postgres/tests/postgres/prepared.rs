@@ -84,8 +84,10 @@ async fn a_call_that_reaches_another_tables_statement_fails() {
             let pool = single(&pooler.url).await;
             // As if the pooler had opened a new connection.
             sqlx::raw_sql("DEALLOCATE ALL").execute(&pool).await.unwrap();
-            let keys = start(&pool, both()).await.unwrap();
             let db = Postgres::new(pool.clone(), both()).await.unwrap();
+            // With tenants, `put` would fail at its read, and never reach its own statement.
+            let options = StartOptions::new("prod").key(key(1)).max_age(Duration::ZERO);
+            let keys = SharedKeys::start(db.clone(), options).await.unwrap();
             keys.put(label, "a", b"a").await.unwrap();
             db.get(label, b"a").await.unwrap().unwrap();
             pool.begin().await.unwrap().guard(&db, label, b"a", None).await.unwrap().unwrap();
