@@ -14,15 +14,17 @@ use crate::keyring::{Opener, Way, WayError};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
+/// A test that got an answer.
 #[derive(Clone, Copy)]
-enum Verdict {
-    OpenedAt(Instant),
-    Dead,
+struct Verdict {
+    slot: SlotId,
+    at: Instant,
+    opens: bool,
 }
 
-/// For each provider's name, the slot that was last tested with a result.
+/// The last verdict for each provider's name.
 #[derive(Default)]
-pub(super) struct Drills(Mutex<BTreeMap<String, (SlotId, Verdict)>>);
+pub(super) struct Drills(Mutex<BTreeMap<String, Verdict>>);
 
 /// The names of the providers that would start no node.
 #[derive(Default)]
@@ -32,7 +34,8 @@ pub(super) struct Failing {
 }
 
 impl Drills {
-    /// Blocks. Tests each slot that has not opened within a day. So neither an outage nor a mended slot waits for a day.
+    /// Blocks. Tests each slot that has no verdict from the last day. That also spares a provider that has refused,
+    /// because more tries could lock a token.
     pub(super) fn run(&self, with: &Unlockers, keys: &DataKeys, now: Instant) -> Result<Failing> {
         let slots = keys.slots()?;
         let stored = Stored::parse(&keys.stored, slots.identity.cluster())?;
@@ -51,13 +54,14 @@ impl Drills {
                     continue;
                 }
             };
-            let last = lock(&self.0).get(name).filter(|it| it.0 == slot).map(|it| it.1);
-            if matches!(last, Some(Verdict::OpenedAt(at)) if now.duration_since(at) < DAY) {
-                continue;
+            let mut last = lock(&self.0).get(name).copied().filter(|it| it.slot == slot);
+            if last.is_none_or(|it| now.duration_since(it.at) >= DAY)
+                && let Some(opens) = opens(with, name, &stored)
+            {
+                let verdict = *last.insert(Verdict { slot, at: now, opens });
+                lock(&self.0).insert(name.clone(), verdict);
             }
-            let verdict = test(with, name, &stored, now);
-            lock(&self.0).extend(verdict.map(|it| (name.clone(), (slot, it))));
-            if matches!(verdict.or(last), Some(Verdict::Dead)) {
+            if last.is_some_and(|it| !it.opens) {
                 failing.dead.push(name.clone());
             }
         }
@@ -66,8 +70,8 @@ impl Drills {
 }
 
 /// Asks each provider of this name, as a start does. Returns `None` if one that might open the slot gave no answer.
-fn test(with: &Unlockers, name: &str, stored: &Stored<'_>, now: Instant) -> Option<Verdict> {
-    let mut verdict = Some(Verdict::Dead);
+fn opens(with: &Unlockers, name: &str, stored: &Stored<'_>) -> Option<bool> {
+    let mut verdict = Some(false);
     for (_, provider, within) in with.providers.iter().filter(|it| it.0 == name) {
         // In a later phase of the boot, a good slot would fail.
         if provider.depends_on_boot() {
@@ -76,7 +80,7 @@ fn test(with: &Unlockers, name: &str, stored: &Stored<'_>, now: Instant) -> Opti
         }
         let way = Way::provider(name, Arc::clone(provider)).within(STATUS_WAIT.min(*within));
         match way.ask_for(&stored.file).and_then(|answer| Ok(stored.open(answer.with())?)) {
-            Ok(_) => return Some(Verdict::OpenedAt(now)),
+            Ok(_) => return Some(true),
             Err(WayError::Refused(_) | WayError::Wrong | WayError::Changed(_)) => {}
             Err(_) => verdict = None,
         }
@@ -127,11 +131,18 @@ mod tests {
         let dead = |hours| drills.run(&with, &keys, start + DAY / 24 * hours).unwrap().dead.len();
 
         assert_eq!(dead(0), 0);
-        *lock(&service.secret) = None;
+        let secret = lock(&service.secret).take();
         assert_eq!(dead(23), 0);
         service.is_down.store(true, Relaxed);
         assert_eq!(dead(24), 0);
         service.is_down.store(false, Relaxed);
         assert_eq!(dead(24), 1);
+
+        *lock(&service.secret) = secret;
+        assert_eq!(dead(47), 1);
+        service.is_down.store(true, Relaxed);
+        assert_eq!(dead(48), 1);
+        service.is_down.store(false, Relaxed);
+        assert_eq!(dead(48), 0);
     }
 }

@@ -75,6 +75,8 @@ pub enum DatabaseDuty {
     RenewSlot(String),
     /// The provider with this name no longer opens its slot, as after a deleted key or a changed policy. Restart no node
     /// that needs it. Restore its access, or call [`set_provider`](super::SharedKeys::set_provider) on a running node.
+    ///
+    /// The duty ends when the slot is replaced, or passes the next day's test.
     DeadSlot(String),
     /// This node has a provider with this name, which has no slot. If the provider has leaked or was removed on purpose,
     /// take it out of the node's options. Otherwise call [`set_provider`](super::SharedKeys::set_provider). It is listed
@@ -103,8 +105,9 @@ impl fmt::Display for DatabaseDuty {
             ),
             Self::DeadSlot(name) => write!(
                 f,
-                "the provider {name} no longer opens its slot: restart no node that needs it, and unless \
-                 you shut it out on purpose, restore its access or enroll it again (SharedKeys::set_provider)"
+                "the provider {name} did not open its slot in the daily test: restart no node that needs \
+                 it, and unless you shut it out on purpose, restore its access or enroll it again \
+                 (SharedKeys::set_provider)"
             ),
             Self::MissingSlot(name) => write!(
                 f,

@@ -218,7 +218,7 @@ fn no_renewal_is_due_if_it_would_not_help_or_the_slot_is_exposed() {
 }
 
 #[test]
-fn a_dead_slot_is_a_duty_until_it_opens_again_and_an_outage_is_none() {
+fn a_dead_slot_is_a_duty_until_it_is_replaced_and_an_outage_is_none() {
     let faults: [fn(&Service) -> &AtomicBool; 2] = [|it| &it.refuses, |it| &it.errs];
     for fault in faults {
         let (db, keys) = filled();
@@ -228,17 +228,17 @@ fn a_dead_slot_is_a_duty_until_it_opens_again_and_an_outage_is_none() {
         service.is_down.store(true, Relaxed);
         assert_eq!(ok(node.maintain()).duties, []);
 
-        // A later outage does not hide the finding.
-        for is_down in [false, true] {
-            service.is_down.store(is_down, Relaxed);
-            for duties in [ok(node.maintain()).duties, ok(node.duties())] {
-                assert_eq!(duties, [DatabaseDuty::DeadSlot("kms".into())]);
-            }
-            assert!(block_on(SharedKeys::start(db.clone(), by(&service))).is_err());
-        }
         service.is_down.store(false, Relaxed);
+        service.unwraps.store(0, Relaxed);
+        for duties in [ok(node.maintain()).duties, ok(node.maintain()).duties, ok(node.duties())] {
+            assert_eq!(duties, [DatabaseDuty::DeadSlot("kms".into())]);
+        }
+        assert_eq!(service.unwraps.load(Relaxed), 1);
+        assert!(block_on(SharedKeys::start(db.clone(), by(&service))).is_err());
+
         fault(&service).store(false, Relaxed);
-        assert_eq!(ok(node.maintain()).duties, []);
+        ok(node.set_provider("kms", service.clone(), WITHIN));
+        assert!(matches!(ok(node.maintain()).duties[..], [DatabaseDuty::Destroy(_)]));
     }
 }
 
