@@ -229,8 +229,9 @@ pub struct GuardedWrite {
     /// `false`.
     ///
     /// The database may then also write if the row is absent, or begins with the same
-    /// [`HEAD_LEN`](crate::data_keys::HEAD_LEN) bytes as its old ones. Those name the DEK, and so the owner. A row that is
-    /// not sealed has no owner, so it may count as absent. Keep such old bytes, and their hash, out of a query's text.
+    /// [`HEAD_LEN`](crate::data_keys::HEAD_LEN) bytes as its old ones. Those name the DEK, and so the owner. A row that
+    /// is not sealed has no owner, so it may count as absent. Keep such old bytes, and their hash, out of a query's
+    /// text.
     // Raft logs hold the other fields in formats that have no room for one more.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub as_caller: bool,

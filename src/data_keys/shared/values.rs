@@ -10,7 +10,8 @@ use crate::data_keys::head::{self, Head};
 use crate::error::{DataKeysError, Error, Misuse, Result};
 use crate::secret::SecretBytes;
 
-/// The number of times that a `put` tries to replace the row that it has read. All but one of the row's writers may lose each round.
+/// The number of times that a `put` tries to replace the row that it has read. All but one of the row's writers may lose
+/// each round.
 const RACES: usize = 1024;
 
 impl<D: Database> SharedKeys<D> {
@@ -25,8 +26,8 @@ impl<D: Database> SharedKeys<D> {
     /// Fails like [`DataKeys::seal`](crate::DataKeys::seal), with [`DataKeysError::Unmapped`] or
     /// [`DataKeysError::NoTenant`], or with [`Misuse::State`] for the label of tenants.
     ///
-    /// It fails with [`DataKeysError::Foreign`] if the row has another owner. That includes the rows of an erased tenant:
-    /// delete those before you use their ids again.
+    /// It fails with [`DataKeysError::Foreign`] if the row has another owner. That includes the rows of an erased
+    /// tenant: delete those before you use their ids again.
     pub async fn put(&self, label: &str, id: impl AsRef<[u8]>, value: &[u8]) -> Result<()> {
         self.check_mapped(label)?;
         let (id, mut foreign) = (id.as_ref(), None);
