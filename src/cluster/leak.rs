@@ -82,8 +82,7 @@ pub enum LeakFinding {
         /// The version's number.
         version: u64,
     },
-    /// Step: remove the leaked recovery key, before it can read the next unlock key's card. Use
-    /// [`KeyIntent::drop_leaked_recovery`](super::KeyIntent::drop_leaked_recovery), so that a duty asks for a new one.
+    /// Step: remove the leaked recovery key, before it can read the next unlock key's card.
     DropRecoveryKey,
     /// Step: lock the cluster.
     Lock,

@@ -3,8 +3,6 @@
 //! Each step follows from the state, so asking again resumes an interrupted change. An intent remembers only the record
 //! that it has proposed, because a later change can hide that this one was committed.
 
-use std::sync::PoisonError;
-
 use super::recovery::declined;
 use super::{Cluster, ObjectKind, PayloadKey, Refusal, Request};
 use crate::error::{Error, Result};
@@ -50,8 +48,6 @@ pub(super) struct Facts<'a> {
     pub(super) is_held_back: bool,
     /// The node has not followed the cluster's record, re-sealed its log or reported its keys.
     pub(super) is_unsettled: bool,
-    /// The key file knows that the recovery key is exposed, which the cluster may not.
-    pub(super) has_exposed_recovery: bool,
 }
 
 /// The reason why there is no step.
@@ -137,28 +133,16 @@ fn toward(cluster: &Cluster, facts: &Facts<'_>, goal: &Goal, is_committed: bool)
             // The node's last report may not show what is exposed by now.
             if facts.is_unsettled { Ok(KeyStep::Upkeep) } else { enroll(cluster, record, card) }
         }
-        (Goal::DropRecovery { held, has_leaked, unexposed }, Some(record)) => {
+        (Goal::DropRecovery(held), Some(record)) => {
             held.is_among(record, [current(record), pending(record)])?;
-            let mut unexposed = unexposed.lock().unwrap_or_else(PoisonError::into_inner);
-            // The mark follows the removal. Before it, the mark could hide the loss of that key in a later leak.
-            let Some(key) = record.recovery_fingerprint() else {
-                return Ok(decline(
-                    cluster.lost_recovery_key().filter(|lost| Some(*lost) == *unexposed),
-                ));
-            };
-            let is_exposed =
-                *has_leaked || cluster.recovery_is_exposed() || facts.has_exposed_recovery;
-            *unexposed = (!is_exposed).then_some(key);
-            Ok(set(record.without_recovery()?))
+            Ok(if record.has_recovery() { set(record.without_recovery()?) } else { KeyStep::Done })
         }
-        (Goal::DeclineRecovery, Some(_)) => Ok(decline(cluster.lost_recovery_key())),
+        (Goal::DeclineRecovery, Some(_)) => {
+            Ok(cluster.lost_recovery_key().map_or(KeyStep::Done, |key| {
+                KeyStep::Propose(Request::put_referrer(declined(key), Vec::new()))
+            }))
+        }
     }
-}
-
-fn decline(lost: Option<u64>) -> KeyStep {
-    lost.map_or(KeyStep::Done, |key| {
-        KeyStep::Propose(Request::put_referrer(declined(key), Vec::new()))
-    })
 }
 
 fn set(record: LockRecord) -> KeyStep {

@@ -291,16 +291,16 @@ fn a_lost_recovery_key_is_asked_for_until_the_operator_enrolls_or_declines() {
 }
 
 #[test]
-fn dropping_a_recovery_key_declines_unless_it_has_leaked_or_the_lock_goes_with_it() {
+fn dropping_a_recovery_key_does_not_decline_a_new_one() {
     let [key, second] = keys();
     let node = Node::new(Some(&key));
     assert!(!node.asks_for_recovery_key());
-    for (intent, asks) in
-        [(KeyIntent::drop_recovery(&key), false), (KeyIntent::drop_leaked_recovery(&key), true)]
-    {
+    for _ in 0..2 {
         node.enroll_new(&key);
-        node.change(&intent);
-        assert_eq!(node.asks_for_recovery_key(), asks);
+        node.change(&KeyIntent::drop_recovery(&key));
+        assert!(node.asks_for_recovery_key());
+        node.change(&KeyIntent::decline_recovery());
+        assert!(!node.asks_for_recovery_key());
     }
     node.enroll_new(&key);
     node.change(&KeyIntent::remove_lock());
@@ -321,20 +321,6 @@ fn a_second_recovery_key_does_not_void_the_first() {
     node.change(&KeyIntent::drop_recovery(&key));
     node.change(&enroll(&second));
     assert_eq!(node.opens([&first, &second]), [false, true]);
-}
-
-#[test]
-fn a_drop_that_a_leak_overtakes_does_not_decline() {
-    let [first, second] = keys();
-    let node = Node::new(Some(&first));
-    node.enroll_new(&first);
-    node.change(&KeyIntent::rotate(&second));
-    let drop = KeyIntent::drop_recovery(&second);
-    let step = node.replica.next_step(node.replica.store(), &drop).unwrap().unwrap();
-    assert!(matches!(step, KeyStep::Propose(_)));
-    node.propose(Request::set_lock(node.record().confirm().unwrap().with_leak()));
-    node.change(&drop);
-    assert!(node.asks_for_recovery_key());
 }
 
 #[test]

@@ -68,12 +68,9 @@ pub(crate) enum Recovery {
     },
     /// Removes the recovery key from an embedded store for good.
     ///
-    /// It and its shares then open only earlier backups, and it cannot be enrolled again. If the key has leaked or was
-    /// exposed by a leak, `status` then asks for a new one.
+    /// It and its shares then open only earlier backups, and it cannot be enrolled again. `status` then asks for a new
+    /// one, until you run `recovery enroll` or `recovery decline`.
     Drop {
-        /// The recovery key has leaked, and you have not declared that yet.
-        #[arg(long)]
-        leaked: bool,
         #[command(flatten)]
         data: Data,
     },
@@ -128,7 +125,7 @@ pub(crate) fn run(command: Recovery) -> Result<ExitCode> {
         Recovery::Enroll { card, data } => {
             return cluster::enroll_recovery(&data, &stdio::card(&card)?);
         }
-        Recovery::Drop { leaked, data } => return cluster::drop_recovery(&data, leaked),
+        Recovery::Drop { data } => return cluster::drop_recovery(&data),
         Recovery::Decline { data } => return cluster::decline_recovery(&data),
     }
     Ok(ExitCode::SUCCESS)

@@ -44,8 +44,7 @@ pub(super) enum Goal {
     Withdraw(Held),
     Leak { new: NewKey, slots: Option<Box<Slots>> },
     EnrollRecovery { card: RecoveryCard, held: Held },
-    // `unexposed` is the fingerprint of the key whose removal was proposed last, unless that key was exposed.
-    DropRecovery { held: Held, has_leaked: bool, unexposed: Mutex<Option<u64>> },
+    DropRecovery(Held),
     DeclineRecovery,
     // The state shows by `payload_key` that this eviction has replaced the previous one.
     Evict { node: NodeId, is_member: bool, new: Option<NewKey>, payload_key: PayloadKey },
@@ -59,7 +58,7 @@ impl Goal {
             Self::Rotate { new, .. } | Self::Leak { new, .. } => Some(new),
             Self::Evict { new, .. } => new.as_ref(),
             Self::Unlock | Self::Withdraw(_) | Self::DeclineRecovery => None,
-            Self::EnrollRecovery { .. } | Self::DropRecovery { .. } => None,
+            Self::EnrollRecovery { .. } | Self::DropRecovery(_) => None,
         }
     }
 }
@@ -134,23 +133,9 @@ impl KeyIntent {
 
     /// Removes the recovery key. `held` is the current or the pending unlock key.
     ///
-    /// If a leak has exposed that key, a duty then asks for a new one. Otherwise this also [declines](Self::decline_recovery)
-    /// one. If it is interrupted before that, only this value or a clone still declines.
+    /// A duty then asks for a new one, until you [enroll](Self::enroll_recovery) or [decline](Self::decline_recovery) it.
     pub fn drop_recovery(held: &dyn Credential) -> Self {
-        Self::of(Goal::DropRecovery {
-            held: Held::of(held),
-            has_leaked: false,
-            unexposed: Mutex::default(),
-        })
-    }
-
-    /// Like [`KeyIntent::drop_recovery`], for a key whose leak you have not declared yet. A duty then asks for a new one.
-    pub fn drop_leaked_recovery(held: &dyn Credential) -> Self {
-        Self::of(Goal::DropRecovery {
-            held: Held::of(held),
-            has_leaked: true,
-            unexposed: Mutex::default(),
-        })
+        Self::of(Goal::DropRecovery(Held::of(held)))
     }
 
     /// Ends [`Duty::EnrollRecoveryKey`](crate::cluster::Duty::EnrollRecoveryKey) without a new recovery key. **If the unlock
@@ -217,7 +202,7 @@ impl fmt::Debug for KeyIntent {
             Goal::Withdraw(_) => "withdraw",
             Goal::Leak { .. } => "leak",
             Goal::EnrollRecovery { .. } => "enroll recovery",
-            Goal::DropRecovery { .. } => "drop recovery",
+            Goal::DropRecovery(_) => "drop recovery",
             Goal::DeclineRecovery => "decline recovery",
             Goal::Evict { .. } => "evict",
         };

@@ -8,7 +8,7 @@ use crate::cluster::{Cluster, KeyIntent, KeyRefusal, KeyStep, Request, Unopened}
 use crate::error::{Error, Misuse, Result};
 use crate::fs;
 use crate::key::Card;
-use crate::keyring::{Exposed, SlotStatus, Way};
+use crate::keyring::{SlotStatus, Way};
 use crate::store::Store;
 
 /// The number of consecutive rounds of maintenance that concurrent changes can explain.
@@ -75,7 +75,6 @@ impl<L> Replica<L> {
             held: &held,
             is_held_back: self.is_held_back(&view),
             is_unsettled: self.is_unsettled(&view, true),
-            has_exposed_recovery: self.keyring.status().exposed().contains(&Exposed::RecoveryKey),
         };
         let step = procedure::next_step(&view, &facts, intent)?;
         match (&step, intent.leaked_slots()) {

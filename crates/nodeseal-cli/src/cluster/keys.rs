@@ -170,9 +170,8 @@ pub(super) fn enroll(session: &mut Session, card: &RecoveryCard) -> Result<ExitC
     enrolled
 }
 
-pub(super) fn drop_recovery(session: &mut Session, leaked: bool) -> Result<ExitCode> {
-    let drop = if leaked { KeyIntent::drop_leaked_recovery } else { KeyIntent::drop_recovery };
-    let intent = drop(session.credential()?);
+pub(super) fn drop_recovery(session: &mut Session) -> Result<ExitCode> {
+    let intent = KeyIntent::drop_recovery(session.credential()?);
     // If only the key file had one, or a duty asks for a new one, this repeats an earlier attempt.
     let is_repeated = session.had_recovery || session.duties().contains(&Duty::EnrollRecoveryKey);
     if !is_repeated && !has(session, LockRecord::has_recovery) {
@@ -185,8 +184,8 @@ pub(super) fn drop_recovery(session: &mut Session, leaked: bool) -> Result<ExitC
 }
 
 pub(super) fn decline_recovery(session: &mut Session) -> Result<ExitCode> {
-    if !session.duties().contains(&Duty::EnrollRecoveryKey) {
-        let why = "nothing asks for a recovery key; to remove one, run `recovery drop`";
+    if has(session, LockRecord::has_recovery) {
+        let why = "the store has a recovery key: to do without one, run `recovery drop` first";
         return Err(Failure::Refused(why.to_owned()));
     }
     change(session, &KeyIntent::decline_recovery())

@@ -263,7 +263,7 @@ impl Step {
         match self {
             Self::Lock => "nodeseal lock --to FILE",
             Self::ReplaceUnlockKey => "nodeseal unlock-key rotate --leaked --to FILE",
-            Self::DropRecoveryKey => "nodeseal recovery drop --leaked",
+            Self::DropRecoveryKey => "nodeseal recovery drop",
             Self::ReplacePayloadKey => "nodeseal payload-key rotate --leaked",
         }
     }
@@ -283,7 +283,7 @@ impl Step {
         within(Session::open_keeping(data, key.clone(), change)?, |session| match self {
             Self::Lock => keys::lock(session, required(to)?),
             Self::ReplaceUnlockKey => keys::rotate(session, required(to)?, true),
-            Self::DropRecoveryKey => keys::drop_recovery(session, true),
+            Self::DropRecoveryKey => keys::drop_recovery(session),
             Self::ReplacePayloadKey => keys::rotate_payload_key(session, true),
         })
     }

@@ -231,7 +231,7 @@ impl Made {
         } else if line == "recovery enroll @/new-card" {
             self.ok(&dir, "recovery drop", "");
         } else if line == "recovery decline" {
-            self.ok(&dir, "recovery drop --leaked", "");
+            self.ok(&dir, "recovery drop", "");
         } else if line.starts_with("unlock-method") && !line.contains(" add ") {
             self.ok(&dir, "unlock-method add passphrase", "a long phrase");
         }

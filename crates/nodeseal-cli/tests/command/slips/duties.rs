@@ -93,7 +93,7 @@ fn a_corrupted_audit_file_neither_keeps_a_recovery_key_nor_hides_its_use() {
 }
 
 #[test]
-fn status_asks_for_a_recovery_key_that_a_leak_has_taken_until_the_operator_declines() {
+fn status_asks_for_a_recovery_key_that_was_dropped_until_the_operator_declines() {
     let place = Place::locked();
     let asks = |key: &str| {
         place
@@ -105,11 +105,15 @@ fn status_asks_for_a_recovery_key_that_a_leak_has_taken_until_the_operator_decli
         place.ok(&format!("recovery card --recovery-key-file {name} --to {name}.card"));
         place.ok(&format!("recovery enroll {name}.card --unlock-key-file key"));
     };
+    enroll("a");
     assert_eq!(place.code("recovery decline --unlock-key-file key"), 1);
-    for (name, flag) in [("a", ""), ("b", " --leaked")] {
-        enroll(name);
-        place.ok(&format!("recovery drop --unlock-key-file key{flag}"));
-        assert_eq!(asks("key"), !flag.is_empty());
+    place.ok("recovery drop --unlock-key-file key");
+    // A replacement fails, because the operator takes the old card.
+    assert_eq!(place.code("recovery enroll a.card --unlock-key-file key"), 1);
+    assert!(asks("key"));
+    for _ in 0..2 {
+        place.ok("recovery decline --unlock-key-file key");
+        assert!(!asks("key"));
     }
     enroll("c");
     assert!(!asks("key"));

@@ -87,7 +87,7 @@ impl Operator {
         self.0.shell(&format!("test -z \"$(grep -rl {LEAKED} w?)\"; cmp fresh w2/*/db"));
         // An earlier plan may have had that step.
         if self.0.path("dropped").exists() {
-            // This fails unless `status` asks for a new recovery key.
+            assert!(self.0.ok(&self.with_key("status --json")).contains("enroll-recovery-key"));
             self.ok("recovery decline");
             self.0.shell("rm dropped");
         }

@@ -11,8 +11,9 @@ fn a_recovery_key_that_is_dropped_is_reported() {
         place.ok(&format!("recovery new --to key{n}"));
         place.ok(&format!("recovery card --recovery-key-file key{n} --to card{n}"));
     }
+    // After the drop, a second message asks for a new key.
     let lines = ["enroll card1", "enroll card1", "drop", "enroll card2"];
-    assert_eq!(lines.map(|line| place.messages(&format!("recovery {line} {KEY}"))), [0, 0, 1, 0]);
+    assert_eq!(lines.map(|line| place.messages(&format!("recovery {line} {KEY}"))), [0, 0, 2, 0]);
 }
 
 #[test]
