@@ -74,6 +74,15 @@ pub(crate) fn tell_json_spelling(error: &clap::Error) {
     }
 }
 
+/// clap suggests `--keep-version` for `--keep`, whose count would then be taken for a version.
+pub(crate) fn tell_keep_version(error: &clap::Error) {
+    if error.get(ContextKind::SuggestedArg).is_some_and(|it| it.to_string() == "--keep-version") {
+        tell!(
+            "--keep-version takes a number from `secret versions`, not a count: repeat it for each version to keep"
+        );
+    }
+}
+
 pub(crate) fn completion(shell: Shell) -> Result<ExitCode> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut command(), "nodeseal", &mut script);

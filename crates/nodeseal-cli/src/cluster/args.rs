@@ -14,7 +14,7 @@ use clap::Subcommand;
 pub(crate) use keys::{Backup, Leaked, Lock, PayloadKey, Plan, Restore, Status, UnlockKey};
 pub(crate) use method::{NewDevice, NewMethod, UnlockMethod};
 pub(crate) use node::Node;
-pub(crate) use secret::{Keep, Policy, Secret};
+pub(crate) use secret::{Policy, Secret};
 pub(crate) use service::Service;
 pub(crate) use task::Task;
 

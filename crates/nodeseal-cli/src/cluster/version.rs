@@ -9,7 +9,7 @@ use nodeseal::id::SecretId;
 use nodeseal::secret::SecretBytes;
 use nodeseal::time::Time;
 
-use super::args::{Keep, List};
+use super::args::List;
 use super::list::{self, Field, column};
 use super::session::Session;
 use super::{lookup, output, secret, table, task, words};
@@ -136,7 +136,7 @@ pub(super) fn list(cluster: &Cluster, word: &str, list: &List) -> Result<ExitCod
 }
 
 /// Removes unused versions, except those to `keep`. Prints `NAME VERSION` for each.
-pub(super) fn prune(session: &mut Session, words: &[String], keep: &Keep) -> ExitCode {
+pub(super) fn prune(session: &mut Session, words: &[String], keep: &[u64]) -> ExitCode {
     let (users, mut count) = (users(&session.cluster), 0);
     let code = output::all(words, |word| prune_one(session, word, keep, &users, &mut count));
     output::tell_removed("versions", count);
@@ -146,33 +146,21 @@ pub(super) fn prune(session: &mut Session, words: &[String], keep: &Keep) -> Exi
 fn prune_one(
     session: &mut Session,
     word: &str,
-    keep: &Keep,
+    keep: &[u64],
     users: &Users,
     count: &mut usize,
 ) -> Result<()> {
     let SecretInfo { id, name, current, versions, .. } = lookup::secret(&session.cluster, word)?;
     let numbers = Vec::from_iter(versions.iter().map(|version| version.number));
-    if let Some(absent) = keep.versions.iter().find(|it| !numbers.contains(it)) {
+    if let Some(absent) = keep.iter().find(|it| !numbers.contains(it)) {
         return Err(Failure::Refused(format!(
             "secret {name} has no version {absent}, so none was removed: see `secret versions {name}`"
         )));
     }
     let is_needed = |number: &u64| {
-        *number == current
-            || users.contains_key(&(id.clone(), *number))
-            || keep.versions.contains(number)
+        *number == current || users.contains_key(&(id.clone(), *number)) || keep.contains(number)
     };
     let unused = Vec::from_iter(numbers.into_iter().filter(|number| !is_needed(number)));
-    if unused.len() <= keep.count {
-        return Ok(());
-    }
-    // The state does not record which versions were rejected.
-    if keep.count > 0 {
-        return Err(Failure::Refused(format!(
-            "secret {name} has the unused versions {unused:?}, and any may be the last good one: name those to keep \
-             with --keep-version"
-        )));
-    }
     // A closed output must not keep old payloads.
     let mut printed = Ok(());
     for number in &unused {

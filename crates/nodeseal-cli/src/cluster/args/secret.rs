@@ -111,22 +111,12 @@ pub(crate) enum Secret {
         /// The secrets' names, IDs or ID prefixes.
         #[arg(required = true)]
         secrets: Vec<String>,
-        #[command(flatten)]
-        keep: Keep,
+        /// Keeps this version. Repeat it to keep several.
+        #[arg(long = "keep-version", value_name = "VERSION")]
+        keep: Vec<u64>,
         #[command(flatten)]
         data: Data,
     },
-}
-
-/// The unused versions that a pruning keeps.
-#[derive(clap::Args)]
-pub(crate) struct Keep {
-    /// Keeps this version. Repeat it to keep several.
-    #[arg(long = "keep-version", value_name = "VERSION")]
-    pub(crate) versions: Vec<u64>,
-    /// Keeps this many unused versions. If a secret has more, the command removes none, and asks which to keep.
-    #[arg(long = "keep", value_name = "NUMBER", default_value_t = 0, conflicts_with = "versions")]
-    pub(crate) count: usize,
 }
 
 /// The operator's policy for a secret.

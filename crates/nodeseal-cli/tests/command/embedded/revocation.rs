@@ -101,9 +101,9 @@ fn versions_are_pruned_even_if_they_cannot_be_printed() {
     for (verb, payload) in [("create", "1"), ("rotate", "2"), ("rotate", "3")] {
         data.ok_with(&["secret", verb, "one", "-"], payload);
     }
-    let prune = "\"$N\" secret prune one --keep 0 --data-dir \"$DATA\" >/dev/full";
+    let prune = "\"$N\" secret prune one --data-dir \"$DATA\" >/dev/full";
     assert!(!shell(&data, dir.path(), prune).status.success());
-    assert_eq!(data.ok(&["secret", "prune", "one", "--keep", "0"]), "");
+    assert_eq!(data.ok(&["secret", "prune", "one"]), "");
 }
 
 #[test]

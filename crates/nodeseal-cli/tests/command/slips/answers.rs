@@ -23,8 +23,6 @@ fn the_operator_chooses_among_versions() {
         (2, "secret rollback db", Some("1")),
         (3, "secret rollback db", None),
         (3, "secret rollback db --to 2", Some("2")),
-        (2, "secret prune db --keep 1", Some("")),
-        (3, "secret prune db --keep 1", None),
         (3, "secret prune db --keep-version 1", Some("db 2")),
         (3, "secret prune db --keep-version 4", None),
         (3, "secret prune db", Some("db 1\ndb 2")),
@@ -40,6 +38,18 @@ fn the_operator_chooses_among_versions() {
             ),
         }
     }
+}
+
+#[test]
+fn a_count_of_versions_to_keep_is_no_option_and_prunes_nothing() {
+    let place = with_versions(4);
+    let before = place.json("secret inspect db");
+    for line in ["secret prune db --keep 2", "secret prune db --keep=0"] {
+        let output = place.run(line);
+        assert_eq!(code(&output), 2, "{line}");
+        assert!(text(&output.stderr).contains("--keep-version"), "{line}");
+    }
+    assert_eq!(place.json("secret inspect db"), before);
 }
 
 #[test]
