@@ -100,7 +100,7 @@ pub(crate) struct LabelChange {
     /// Adds or updates a label.
     #[arg(long = "label-add", value_name = "KEY[=VALUE]")]
     pub(crate) add: Vec<String>,
-    /// Removes a label.
+    /// Removes a label, which must exist.
     #[arg(long = "label-rm", value_name = "KEY")]
     pub(crate) remove: Vec<String>,
 }

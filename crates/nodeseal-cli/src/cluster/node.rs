@@ -50,13 +50,7 @@ pub(super) fn inspect(cluster: &Cluster, wanted: &[String]) -> Result<ExitCode> 
 
 pub(super) fn update(session: &mut Session, word: &str, change: &LabelChange) -> Result<ExitCode> {
     let NodeInfo { id: node, labels, .. } = found(&session.cluster, word)?;
-    // Docker makes this check for nodes only.
-    if let Some(key) = change.remove.iter().find(|key| !labels.contains_key(*key)) {
-        return Err(Failure::Refused(format!(
-            "key {key} doesn't exist in node's labels; run `node inspect {node}` to see them"
-        )));
-    }
-    let labels = words::changed(&labels, change)?;
+    let labels = words::changed("node", &labels, change)?;
     session.propose(Request::put_node(node.clone(), labels, None))?;
     task::tell_withheld(&session.cluster, session.cluster.tasks_on(&node));
     print_line(word)

@@ -49,7 +49,7 @@ pub(super) fn update(
     let mut selector = secret.selector.clone();
     selector.services = narrowed(selector.services, services, any_service, "service")?;
     selector.nodes = narrowed(selector.nodes, nodes, any_node, "node")?;
-    let labels = words::changed(&secret.labels, labels)?;
+    let labels = words::changed("secret", &secret.labels, labels)?;
     let mut version = secret.index;
     let mut changes = Vec::new();
     if labels != secret.labels {

@@ -43,7 +43,7 @@ pub(super) fn update(
         names.extend(referenced(&session.cluster, &service, word)?);
     }
     let references = edit_references(&service.references, &names, &add)?;
-    let labels = words::changed(&service.labels, labels)?;
+    let labels = words::changed("service", &service.labels, labels)?;
     // Every update discards the rollback target. An update without options is meant to do just that, but one whose
     // options change nothing is skipped.
     if nothing_asked || (&references, &labels) != (&service.references, &service.labels) {

@@ -39,8 +39,8 @@ pub(super) fn labels(texts: &[String]) -> Labels {
     labels
 }
 
-/// Returns the labels after a change. Removal wins if a label is both added and removed.
-pub(super) fn changed(labels: &Labels, change: &LabelChange) -> Result<Labels> {
+/// Returns the labels of a `kind` of object after a change. Removal wins if a label is both added and removed.
+pub(super) fn changed(kind: &str, labels: &Labels, change: &LabelChange) -> Result<Labels> {
     let (mut labels, added) = (labels.clone(), self::labels(&change.add));
     for key in &change.remove {
         if added.contains_key(key) {
@@ -50,7 +50,9 @@ pub(super) fn changed(labels: &Labels, change: &LabelChange) -> Result<Labels> {
                 "invalid label '{key}': --label-rm takes a key, without its value"
             )));
         } else if !labels.contains_key(key) {
-            tell!("there is no label {key} to remove");
+            return Err(Failure::Refused(format!(
+                "key {key} doesn't exist in {kind}'s labels, so nothing was changed; `{kind} inspect` shows them"
+            )));
         }
     }
     labels.extend(added);

@@ -105,7 +105,6 @@ fn an_option_that_is_ignored_or_withdraws_a_secret_is_reported() {
         ("task run web --node w1", 0),
         ("service update web --label-rm a", 0),
         ("service update web", 1),
-        ("secret update db --label-rm absent", 1),
         ("service update web --label-add c=1 --label-rm c", 1),
         ("node add w2 --label a=1 --label a=2", 1),
         ("node add w3 --label a=1,b=2", 1),
@@ -129,6 +128,10 @@ fn a_mistyped_revocation_fails_and_a_repeated_one_succeeds() {
         ("service update web --label-rm tier --secret-rm no-such", 1),
         ("service update web --secret-rm db --label-rm tier=db", 2),
         ("secret update db --label-rm tier=db", 2),
+        ("service update web --secret-rm db --label-rm teir", 1),
+        ("service update web --label-rm tier --label-rm teir", 1),
+        ("secret update db --label-rm teir", 1),
+        ("node update node --label-rm teir", 1),
     ] {
         assert_eq!(
             (place.code(line), place.json("service inspect web")),
@@ -136,9 +139,8 @@ fn a_mistyped_revocation_fails_and_a_repeated_one_succeeds() {
             "{line}"
         );
     }
-    for _ in 0..2 {
-        place.ok("service update web --secret-rm db --label-rm tier");
-    }
+    place.ok("service update web --secret-rm db --label-rm tier");
+    place.ok("service update web --secret-rm db");
 }
 
 #[test]
