@@ -119,9 +119,7 @@ pub(crate) enum Swarm {
         #[arg(long)]
         json: bool,
     },
-    /// Lists the secrets, without their payloads.
-    ///
-    /// Like `docker secret inspect`, --json shows the values of labels, in which some tools keep a hash of the payload.
+    /// Lists the secrets, without their payloads or the values of their labels.
     Secrets {
         #[command(flatten)]
         state: State,

@@ -14,7 +14,6 @@ mod progress;
 mod which_key;
 
 use core::fmt::Write as _;
-use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use change::What;
@@ -113,7 +112,8 @@ fn renew_certificate(Changing { state, dry_run }: &Changing) -> Result<ExitCode>
 struct Listed<'a> {
     id: &'a str,
     name: &'a str,
-    labels: &'a BTreeMap<String, String>,
+    /// Only the keys, because some tools keep a hash of the payload in a value.
+    labels: Vec<&'a String>,
     version: u64,
     created: String,
     updated: String,
@@ -129,7 +129,7 @@ impl<'a> Listed<'a> {
         Self {
             id: &facts.id,
             name: &facts.name,
-            labels: &facts.labels,
+            labels: facts.labels.keys().collect(),
             version: facts.meta.version,
             created: time(facts.meta.created),
             updated: time(facts.meta.updated),

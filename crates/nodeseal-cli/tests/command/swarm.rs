@@ -24,6 +24,10 @@ fn secrets_are_those_that_the_daemon_listed() {
         for known in expected.as_array_mut().unwrap() {
             // It would let a reader test guesses.
             known.as_object_mut().unwrap().remove("sha256");
+            // So would a hash in the value of a label.
+            if let Some(labels) = known.get_mut("labels") {
+                *labels = labels.as_object().unwrap().keys().cloned().collect();
+            }
         }
         for (one, known) in
             listed.as_array_mut().unwrap().iter_mut().zip(expected.as_array().unwrap())

@@ -30,8 +30,10 @@ const REMOVED: [&str; 9] = [
     "verdict",
 ];
 
-fn is_removed(fact: &str) -> bool {
-    fact.split(['.', ':']).any(|key| REMOVED.contains(&key))
+fn is_removed(command: &str, fact: &str) -> bool {
+    // That list now has only the keys of the labels.
+    let is_label = |key| key == "labels" && command.starts_with("swarm secrets ");
+    fact.split(['.', ':']).any(|key| REMOVED.contains(&key) || is_label(key))
 }
 
 fn corrected<'a>(command: &str, fact: &'a str) -> &'a str {
@@ -94,7 +96,9 @@ pub(super) fn replay(unpacked: &Unpacked, name: &str) {
         let facts = facts(&output.stdout);
         let released = std::iter::from_fn(|| lines.next_if(|line| line.starts_with("  ")));
         let gone: Vec<_> = released
-            .filter(|fact| !is_removed(fact) && !facts.contains(corrected(command, &fact[2..])))
+            .filter(|fact| {
+                !is_removed(command, fact) && !facts.contains(corrected(command, &fact[2..]))
+            })
             .collect();
         assert!(gone.is_empty(), "{command}: {gone:#?} not in {}", text(&output.stdout));
     }
