@@ -48,6 +48,8 @@ pub(super) struct Facts<'a> {
     pub(super) is_held_back: bool,
     /// The node has not followed the cluster's record, re-sealed its log or reported its keys.
     pub(super) is_unsettled: bool,
+    /// The node's next start would refuse a key file that is not locked.
+    pub(super) must_stay_locked: bool,
 }
 
 /// The reason why there is no step.
@@ -112,6 +114,7 @@ fn toward(cluster: &Cluster, facts: &Facts<'_>, goal: &Goal, is_committed: bool)
         }
         (Goal::Lock(_), Some(_)) => Err(KeyRefusal::AlreadyLocked.into()),
         (Goal::Unlock, None) => Ok(KeyStep::Done),
+        (Goal::Unlock, Some(_)) if facts.must_stay_locked => Err(KeyRefusal::MustStayLocked.into()),
         (Goal::Unlock, Some(record)) => Ok(set(record.turned_off()?)),
         (Goal::Leak { new, .. }, Some(record)) => leak(record, new),
         (Goal::Confirm(typed), Some(record)) => confirm(record, typed),

@@ -16,6 +16,11 @@ pub(super) struct Seen {
 }
 
 impl NodeDir {
+    /// Tells the keyring's other users whether the node's next start demands a lock.
+    pub(super) fn note_policy(&self, keyring: &Keyring) {
+        keyring.shared().usage.must_stay_locked.store(self.policy == LockPolicy::Locked, Relaxed);
+    }
+
     pub(super) fn would_refuse(&self, keyring: &Keyring) -> bool {
         self.policy == LockPolicy::Locked
             && keyring.shared().usage.must_stay_locked.load(Relaxed)

@@ -1,13 +1,12 @@
 //! Unlocking a node's key file, with a typed key or by waiting for its providers.
 
-use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use super::alert::{Alert, Reported};
 use super::{KEYS, NodeDir, WITHIN};
 use crate::error::{Error, Result};
-use crate::keyring::{Answer, KeyFile, Keyring, LockPolicy, Opened, Way, WayError};
+use crate::keyring::{Answer, KeyFile, Keyring, Opened, Way, WayError};
 
 /// The time between two attempts.
 const PAUSE: Duration = Duration::from_secs(5);
@@ -45,8 +44,7 @@ impl NodeDir {
             None => self.wait_for_providers(keep_waiting)?,
         };
         self.report_healed(&keyring);
-        let must_stay_locked = self.policy == LockPolicy::Locked;
-        keyring.shared().usage.must_stay_locked.store(must_stay_locked, Ordering::Relaxed);
+        self.note_policy(&keyring);
         if let Some(anchor) = self.find_anchor(&keyring)? {
             keyring.check_anchor(anchor, WITHIN)?;
         }

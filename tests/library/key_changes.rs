@@ -9,13 +9,13 @@ use nodeseal::cluster::{
 };
 use nodeseal::id::{NodeId, ServiceId, TaskId};
 use nodeseal::key::{Credential, DekId};
-use nodeseal::keyring::{Exposed, SlotKind};
+use nodeseal::keyring::{Exposed, SlotKind, Way};
 use nodeseal::seal::LogId;
 use nodeseal::store::{Change, Options};
 use nodeseal::time::Time;
 use nodeseal::{
-    Error, Identity, Keyring, LockPolicy, LockRecord, Misuse, Opened, Protector, RecoveryKey,
-    Store, UnlockKey,
+    Error, Identity, Keyring, LockPolicy, LockRecord, Misuse, NodeDir, Opened, Protector,
+    RecoveryKey, Store, UnlockKey,
 };
 
 struct Node {
@@ -307,6 +307,31 @@ fn dropping_a_recovery_key_does_not_decline_a_new_one() {
     assert!(!node.asks_for_recovery_key());
     node.change(&KeyIntent::lock(&second));
     assert!(node.asks_for_recovery_key());
+}
+
+#[test]
+fn the_lock_is_removed_only_on_a_node_that_starts_without_it() {
+    for (policy, restarts) in
+        [LockPolicy::Locked, LockPolicy::Any].into_iter().flat_map(|it| [(it, false), (it, true)])
+    {
+        let ([key], dir) = (keys(), tempfile::tempdir().unwrap());
+        let home = NodeDir::new(dir.path(), me(), drop).lock_policy(policy);
+        let mut store = home.create(Protector::unlock_key(&key), &[]).unwrap();
+        if restarts {
+            drop(store);
+            let way = Way::key(UnlockKey::from_text(&key.to_text()).unwrap());
+            store = home.open(&home.unlock(Some(way), || false).unwrap()).unwrap();
+        }
+        let node = Node { replica: Replica::open(store, home.audit_path()).unwrap(), dir };
+        if policy == LockPolicy::Any {
+            node.change(&KeyIntent::remove_lock());
+        } else {
+            assert_eq!(node.refused(&KeyIntent::remove_lock()), KeyRefusal::MustStayLocked);
+            let by_hand = Request::set_lock(node.record().turned_off().unwrap());
+            assert_eq!(node.guarded(&by_hand), KeyRefusal::MustStayLocked);
+        }
+        assert_eq!(node.stolen(None).is_empty(), policy == LockPolicy::Locked);
+    }
 }
 
 #[test]

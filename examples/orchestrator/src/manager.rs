@@ -76,6 +76,7 @@ pub(crate) struct Settings {
     #[arg(long)]
     pub(crate) operator_only: bool,
     /// Refuse to start from a key file that is not locked, which anyone who can write to the disk could plant.
+    /// Also refuse to turn autolock off.
     #[arg(long)]
     pub(crate) require_lock: bool,
 }

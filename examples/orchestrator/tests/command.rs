@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::Command;
 
 use nodeseal::{Alert, UnlockKey};
+use nodeseal_example_orchestrator::Role;
 use nodeseal_example_orchestrator::api::{Call, Reply};
 use nodeseal_example_orchestrator::local::{Daemon, free_address, until};
 
@@ -139,14 +140,15 @@ async fn a_late_lock_asks_for_a_second_key_and_can_be_required() {
 }
 
 #[tokio::test]
-async fn a_manager_reports_that_its_next_start_would_be_refused() {
+async fn a_manager_that_requires_a_lock_keeps_it_and_reports_if_another_removes_it() {
     let (base, address) = (tempfile::tempdir().unwrap(), free_address().unwrap());
-    let program = ["sh", "-c", "exec \"$0\" \"$@\" --require-lock", PROGRAM];
+    let program = ["sh", "-c", "exec \"$0\" \"$@\" --require-lock --operator-only", PROGRAM];
     let mut manager = Daemon::manager(&program, base.path(), "m1", &address);
     manager.start().await.unwrap();
     let key = UnlockKey::generate().unwrap().to_text();
     let init = Call::Init { cluster: "prod", node: "m1", unlock_key: Some(&key), lifetime: 3600 };
     manager.ask(init).await.unwrap();
+    manager.ask(Call::Autolock { unlock_key: None }).await.unwrap_err();
     manager.kill();
     manager.start().await.unwrap();
     manager.ask(Call::Unlock { unlock_key: &key }).await.unwrap();
@@ -157,7 +159,13 @@ async fn a_manager_reports_that_its_next_start_would_be_refused() {
     };
     until("it is ready", async || shows("nodeseal_ready 1", false).await).await.unwrap();
 
-    manager.ask(Call::Autolock { unlock_key: None }).await.unwrap();
+    manager.ask(Call::Autolock { unlock_key: None }).await.unwrap_err();
+
+    let mut other = Daemon::manager(&[PROGRAM], base.path(), "m2", &free_address().unwrap());
+    other.start().await.unwrap();
+    let token = manager.text(Call::Token(Role::Manager)).await.unwrap();
+    other.ask(Call::Join { node: "m2", token: &token, manager: &address }).await.unwrap();
+    other.ask(Call::Autolock { unlock_key: None }).await.unwrap();
     let problem = "nodeseal_problem{kind=\"autolock_off\"} 1";
     until("it has a problem", async || shows(problem, true).await).await.unwrap();
     let alert = Alert::Unlocked.to_string();

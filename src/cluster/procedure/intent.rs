@@ -70,6 +70,9 @@ impl KeyIntent {
     }
 
     /// Turns the lock off, and removes the recovery key. Anyone who can read a manager's disk then has every secret.
+    ///
+    /// It is refused with [`KeyRefusal::MustStayLocked`] on a node whose [`NodeDir`](crate::NodeDir) demands a lock, as it
+    /// does by default.
     pub fn remove_lock() -> Self {
         Self::of(Goal::Unlock)
     }

@@ -54,6 +54,8 @@ pub enum KeyRefusal {
     /// A later change has replaced this one, which was committed unless a snapshot hides that it was not. Keep its unlock
     /// key until no duties are left, because a manager that is down may need it.
     Superseded,
+    /// This node's [policy](crate::NodeDir::lock_policy) demands a lock, so it would not start without one.
+    MustStayLocked,
 }
 
 impl fmt::Display for KeyRefusal {
@@ -61,6 +63,10 @@ impl fmt::Display for KeyRefusal {
         let text = match self {
             Self::NotLocked => "the cluster is not locked",
             Self::AlreadyLocked => "the cluster is already locked",
+            Self::MustStayLocked => {
+                "this node demands a lock, and would not start without one: to remove the lock, first \
+                 restart every node with `LockPolicy::Any`"
+            }
             Self::Pending => "a new unlock key is already pending",
             Self::NonePending => "no unlock key is pending",
             Self::WrongKey => "wrong key",

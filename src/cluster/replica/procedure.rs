@@ -1,5 +1,7 @@
 //! Changes of the cluster's keys, as one node carries them out.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use super::{Replica, audit};
 use crate::audit::{Action, Sink};
 use crate::cluster::notes::unlock_cards;
@@ -75,6 +77,7 @@ impl<L> Replica<L> {
             held: &held,
             is_held_back: self.is_held_back(&view),
             is_unsettled: self.is_unsettled(&view, true),
+            must_stay_locked: self.must_stay_locked(),
         };
         let step = procedure::next_step(&view, &facts, intent)?;
         match (&step, intent.leaked_slots()) {
@@ -122,7 +125,8 @@ impl<L> Replica<L> {
     /// have passed. `store` holds this node's log.
     ///
     /// The inner result is [`KeyRefusal::LeakedKey`], [`KeyRefusal::RetiredKey`], [`KeyRefusal::KeepsLeakedKey`] or
-    /// [`KeyRefusal::RecoveryExposed`] for a change of the lock record that would pass exposed keys off as clean.
+    /// [`KeyRefusal::RecoveryExposed`] for a change of the lock record that would pass exposed keys off as clean. It is
+    /// [`KeyRefusal::MustStayLocked`] for one that removes a lock that this node demands.
     ///
     /// # Errors
     ///
@@ -149,6 +153,10 @@ impl<L> Replica<L> {
         }
         self.keyring.shared().check_process()?;
         let (held, view) = (self.keyring.lock_record(), self.view_with(store));
+        let is_off = matches!(request, Request::SetLock { record, .. } if !record.is_locked());
+        if is_off && held.is_locked() && self.must_stay_locked() {
+            return Ok(Err(KeyRefusal::MustStayLocked));
+        }
         // The key file has these keys already, and would follow no other record until the cluster adopts them.
         let is_held = |card: &Card| unlock_cards(&held).iter().any(|it| it.same(card));
         let adopts = matches!(request, Request::SetLock { record, .. }
@@ -175,6 +183,10 @@ impl<L> Replica<L> {
         self.is_unsettled(&view, !self.is_held_back(&view))
             || self.keyring.has_exposed_rows()
             || leads && (view.payload_key_is_due() || view.keys.payload.len() > 1)
+    }
+
+    fn must_stay_locked(&self) -> bool {
+        self.keyring.shared().usage.must_stay_locked.load(Relaxed)
     }
 
     fn is_held_back(&self, view: &Cluster) -> bool {

@@ -35,6 +35,10 @@ impl Running {
                 }
                 return Ok(Reply::Text(self.authority()?.pem()?));
             }
+            // The library would know that only after a restart, because a manager is created under any policy.
+            Call::Autolock { unlock_key: None } if self.settings.require_lock => {
+                return Err("this manager requires a lock: first restart every manager without --require-lock".into());
+            }
             Call::Autolock { unlock_key } => {
                 let key = unlock_key.map(UnlockKey::from_text).transpose()?;
                 let intent = key.as_ref().map_or_else(KeyIntent::remove_lock, KeyIntent::lock);

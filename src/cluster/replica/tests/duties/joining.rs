@@ -109,7 +109,13 @@ fn a_restore_keeps_the_keys_only_if_they_opened_the_backup() {
 #[test]
 fn it_does_not_replace_a_first_lock_that_its_key_file_has_yet_to_follow() {
     let (me, held) = (me(), LockRecord::off(0));
-    let facts = Facts { me: me.node_id(), held: &held, is_held_back: false, is_unsettled: true };
+    let facts = Facts {
+        me: me.node_id(),
+        held: &held,
+        is_held_back: false,
+        is_unsettled: true,
+        must_stay_locked: false,
+    };
     let step = next_step(&then(&first(), LockRecord::renewed), &facts, &KeyIntent::lock(&key(2)));
     assert_eq!(step.unwrap().err(), Some(KeyRefusal::AlreadyLocked));
 }
