@@ -37,17 +37,6 @@ impl Key {
         matches!(self, Self::Passphrase(_) | Self::Device(_))
     }
 
-    /// Returns `true` if `bytes` could be read as this key.
-    pub(crate) fn is_in(&self, bytes: &[u8]) -> bool {
-        match self {
-            Self::Unlock(key) => UnlockKey::from_saved(bytes).is_ok_and(|it| it.ct_eq(key)),
-            Self::Recovery(key) => {
-                RecoveryKey::from_saved(bytes).is_ok_and(|it| it.to_text() == key.to_text())
-            }
-            Self::Passphrase(_) | Self::Device(_) => false,
-        }
-    }
-
     pub(crate) fn unlock(&self, locked: LockedKeyring) -> nodeseal::Result<Keyring> {
         let Self::Device(device) = self else { return Ok(locked.unlock(self.credential()?)?) };
         device.unlock(locked).map_err(|error| match error {

@@ -99,6 +99,7 @@ pub(super) fn payload_key(session: &Session, payload: &SecretBytes) -> Result<Pa
         let why = "the payload is only white space, as from an empty variable: check the file or the pipe";
         return Err(Failure::Refused(why.to_owned()));
     }
+    super::own_key::refuse(session, payload.expose())?;
     let key = session.cluster.payload_key();
     key.ok_or_else(|| {
         Failure::Refused(

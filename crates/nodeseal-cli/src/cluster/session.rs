@@ -249,6 +249,10 @@ impl Session {
         self.key.as_deref().is_some_and(Key::is_method)
     }
 
+    pub(super) fn is_opened_by_passphrase(&self) -> bool {
+        matches!(self.key.as_deref(), Some(Key::Passphrase(_)))
+    }
+
     /// Returns an error if a change of the keys would be refused.
     pub(super) fn check(&self, intent: &KeyIntent) -> Result<()> {
         Ok(self.replica.next_step(self.replica.store(), intent)?.map(drop)?)

@@ -16,6 +16,11 @@ pub(crate) fn passphrase(path: &Path, what: &str) -> Result<Passphrase> {
     unnamed("the passphrase's file", secret(path, what, |bytes| Passphrase::new(line(bytes)?)))
 }
 
+/// Returns the passphrase that a file with these bytes would give.
+pub(crate) fn as_passphrase(bytes: &[u8]) -> Option<Passphrase> {
+    line(bytes).and_then(Passphrase::new).ok()
+}
+
 /// Like [`passphrase`], for one that is typed twice, and that the prompt would not take for a key.
 pub(crate) fn new_passphrase(path: &Path, was_typed: bool) -> Result<Passphrase> {
     let read = |what| unnamed("the new passphrase's file", secret(path, what, line));

@@ -20,6 +20,7 @@ mod model;
 mod new_key;
 mod older_keys;
 mod output;
+mod own_key;
 #[cfg(target_os = "linux")]
 mod owners;
 mod prefix;

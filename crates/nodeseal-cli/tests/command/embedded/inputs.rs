@@ -72,7 +72,6 @@ fn a_key_on_standard_input_is_not_stored_as_the_payload() {
         assert_eq!(code(&create.stdin(File::open(data.key_file()).unwrap()).output().unwrap()), 2);
     }
     assert_eq!(data.ok(&["secret", "ls", "-q"]), "");
-    data.ok(&["secret", "create", "on_purpose", data.key_file().to_str().unwrap()]);
 }
 
 /// Runs the command with a piped payload and a controlling terminal. Returns its exit code and the screen.
