@@ -84,7 +84,9 @@ pub(crate) enum Command {
     Backup(cluster::Backup),
     /// Verifies a backup, or creates a new store from it.
     ///
-    /// That store has no unlock methods and no earlier audit history. Later revocations and rotations are undone in it,
+    /// A locked backup needs a place for a new unlock key, with --to or --to-command, or else --keep-keys.
+    ///
+    /// The new store has no unlock methods and no earlier audit history. Later revocations and rotations are undone in it,
     /// even those of leaked payloads.
     Restore(cluster::Restore),
     /// Converts an embedded store of an earlier release.

@@ -22,7 +22,7 @@ const NODE_LOG: &str = "raft";
 
 /// The marker of an unfinished `restore`. `init` refuses such a directory rather than create an empty store in it.
 pub(super) const RESTORE: &[u8] = b"restore";
-/// The longest marker file, in bytes. Each interrupted attempt adds at most 32.
+/// The longest marker file, in bytes. Each interrupted attempt adds at most 39.
 pub(super) const MAX_MARKER: u64 = 1 << 20;
 
 pub(super) struct Files {

@@ -25,18 +25,11 @@ pub(super) fn run(init: &Init) -> Result<ExitCode> {
     let cluster = init.cluster.clone().map_or_else(random_name, Ok)?;
     let me = Identity::new(&cluster, &init.node)?;
     let target = target(init)?;
-    let begun = Begun::at(&init.data_dir)?;
+    let begun = Begun::at(&init.data_dir, &[])?;
     if begun.earlier.as_ref().is_some_and(|noted| noted.ends_with(RESTORE)) {
         return Err(unfinished(&begun.files));
     }
-    target.map_or(Ok(()), |target| Home::Dir(&init.data_dir).check(target))?;
-    let key = match target {
-        Some(Target::File(file)) => Some(begun.key_in(file)?),
-        _ => {
-            begun.note(&[])?;
-            target.map(key_for).transpose()?
-        }
-    };
+    let key = begun.key_for(target)?;
     begun.clear()?;
     session::create(&begun.files, &me, key.as_ref())?;
     begun.end()?;
@@ -49,12 +42,17 @@ pub(super) fn run(init: &Init) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Creates a store with `store`, in a new or empty directory. Can be repeated after an interruption.
-pub(super) fn make(dir: &Path, store: impl FnOnce(&Files) -> Result<()>) -> Result<()> {
-    let begun = Begun::at(dir)?;
-    begun.note(RESTORE)?;
+/// Creates a store with `store`, in a new or empty directory. It gets a new unlock key if there is a `target` for one.
+/// Can be repeated after an interruption.
+pub(super) fn restore(
+    dir: &Path,
+    target: Option<Target<'_>>,
+    store: impl FnOnce(&Files, Option<&UnlockKey>) -> Result<()>,
+) -> Result<()> {
+    let begun = Begun::at(dir, RESTORE)?;
+    let key = begun.key_for(target)?;
     begun.clear()?;
-    store(&begun.files)?;
+    store(&begun.files, key.as_ref())?;
     begun.end()
 }
 
@@ -85,7 +83,7 @@ fn target(init: &Init) -> Result<Option<Target<'_>>> {
     Err(Failure::Usage(why.to_owned()))
 }
 
-fn key_for(target: Target<'_>) -> Result<UnlockKey> {
+fn hand_over_key(target: Target<'_>) -> Result<UnlockKey> {
     let key = UnlockKey::generate()?;
     if matches!(target, Target::Output) {
         tell!(
@@ -100,13 +98,15 @@ fn key_for(target: Target<'_>) -> Result<UnlockKey> {
 /// written to files for it.
 struct Begun {
     files: Files,
-    /// The contents of the marker file that an interrupted `init` left.
+    /// The contents of the marker file that an interrupted attempt left.
     earlier: Option<Vec<u8>>,
+    /// The end of each note in the marker file, which tells the commands apart.
+    mark: &'static [u8],
     _lock: Box<dyn Lock>,
 }
 
 impl Begun {
-    fn at(dir: &Path) -> Result<Self> {
+    fn at(dir: &Path, mark: &'static [u8]) -> Result<Self> {
         let files = Files::of(dir);
         // Check first, so that nothing is created in a directory that is in use.
         earlier(&files)?;
@@ -114,10 +114,20 @@ impl Begun {
         let lock = dir.join(LOCK);
         let held = RealFs::default().try_lock(&lock).map_err(Failure::io(&lock))?;
         let held = held.ok_or(Error::Busy(lock))?;
-        Ok(Self { earlier: earlier(&files)?, files, _lock: held })
+        Ok(Self { earlier: earlier(&files)?, files, mark, _lock: held })
     }
 
-    /// Writes a new unlock key to a file that must not exist, unless an earlier `init` did so.
+    /// Marks the store as unfinished, and returns an unlock key that `target` has saved.
+    fn key_for(&self, target: Option<Target<'_>>) -> Result<Option<UnlockKey>> {
+        target.map_or(Ok(()), |target| Home::Dir(&self.files.dir).check(target))?;
+        if let Some(Target::File(file)) = target {
+            return self.key_in(file).map(Some);
+        }
+        self.note(&[])?;
+        target.map(hand_over_key).transpose()
+    }
+
+    /// Writes a new unlock key to a file that must not exist, unless an earlier attempt did so.
     fn key_in(&self, file: &Path) -> Result<UnlockKey> {
         if let (Some(earlier), Ok(found)) = (&self.earlier, fs::symlink_metadata(file)) {
             if found.is_file() && found.len() == 0 {
@@ -126,17 +136,22 @@ impl Begun {
                 && let Ok(key) = stdio::unlock_key(file)
                 && earlier.windows(32).any(|digest| *digest == digest_of(&key))
             {
-                // That `init` may have been killed before it synced the file.
+                // That attempt may have been killed before it synced the file, and may have been an `init`.
                 stdio::sync(file).map_err(Failure::io(file))?;
+                self.note(&[])?;
                 return Ok(key);
             }
         }
         if file.exists() {
             return Err(Error::Exists(file.to_owned()).into());
         }
-        if self.earlier.as_ref().is_some_and(|noted| !noted.is_empty()) {
+        if self
+            .earlier
+            .as_ref()
+            .is_some_and(|noted| noted.chunks(RESTORE.len()).any(|it| it != RESTORE))
+        {
             tell!(
-                "an earlier `init` was interrupted: the unlock key that it wrote to another \
+                "an earlier attempt was interrupted: the unlock key that it wrote to another \
                  file opens nothing"
             );
         }
@@ -150,12 +165,14 @@ impl Begun {
         let path = &self.files.unfinished;
         let noted = File::options().append(true).create(true).mode(0o600).open(path);
         noted
-            .and_then(|mut file| file.write_all(digest).and_then(|()| file.sync_all()))
+            .and_then(|mut file| {
+                file.write_all(&[digest, self.mark].concat()).and_then(|()| file.sync_all())
+            })
             .and_then(|()| RealFs::default().sync_dir(&self.files.dir))
             .map_err(Failure::io(path))
     }
 
-    /// Removes what an earlier `init` made. No command has used it.
+    /// Removes what an earlier attempt made. No command has used it.
     fn clear(&self) -> Result<()> {
         let Files { keys, log, audit, .. } = &self.files;
         let end = audit.with_extension("log.end");
@@ -189,7 +206,7 @@ impl Begun {
     }
 }
 
-/// Returns what an earlier `init` noted. A directory with anything else in it is refused.
+/// Returns what an earlier attempt noted. A directory with anything else in it is refused.
 fn earlier(files: &Files) -> Result<Option<Vec<u8>>> {
     match stdio::bounded(&files.unfinished, MAX_MARKER) {
         Ok(noted) => return Ok(Some(noted)),

@@ -1,6 +1,6 @@
 //! The commands that change the unlock key, the recovery key and the payload key.
 
-mod advice;
+pub(super) mod advice;
 pub(super) mod methods;
 mod status;
 

@@ -41,7 +41,7 @@ pub(super) fn read(data: &Data, older_keys: bool) -> Result<(Saved, bool)> {
     }
     if store.accepted().contains(&Accept::OlderKeyFile) {
         tell!(
-            "the key file is an older copy: `restore` the backup, which gives the store new keys"
+            "the key file is an older copy: `restore` the backup with `--to FILE`, which gives the store new keys"
         );
     }
     let whole =
@@ -70,7 +70,9 @@ fn report(salvaged: &Salvaged, last: u64) {
         tell!("withheld: secrets of task {task}, which were or may have been taken from it");
     }
     if untrusted.lock_record > Some(state.lock_record().map_or(0, |record| record.version())) {
-        tell!("an unlock key that was being replaced opens the backup: replace it after `restore`");
+        tell!(
+            "an unlock key that was being replaced opens the backup: `restore` it with `--to FILE`, not with --keep-keys"
+        );
     }
     if let Some(error) = &salvaged.audit_error {
         tell!("any secret, grant, node, label or key may be out of date: {error}");

@@ -31,7 +31,7 @@ pub(super) fn after_error(error: &Error) -> String {
         }
         Error::RolledBack { cause: Some(ErrorCause::OlderKeyFile), .. } => {
             "; if it is, move node.keys away and run `keys restore`; otherwise keep node.keys, run \
-             `backup FILE --salvage --accept-older-key-file`, and `restore` that new backup"
+             `backup FILE --salvage --accept-older-key-file`, and `restore` that new backup with `--to FILE`"
         }
         Error::Corrupted { cause: Some(ErrorCause::OtherKeyspace), .. } => {
             "; the log or the key file is another store's: if it is the key file, move it away and \

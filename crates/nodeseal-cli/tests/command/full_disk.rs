@@ -75,7 +75,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("status", ""),
     ("plan leak --what disk --at NOW", ""),
     ("backup @/backup", ""),
-    ("restore @/old-backup", ""),
+    ("restore @/old-backup --to @/new-key", ""),
     ("store inspect --dir @/data/log --keys @/data/keys --name cluster", ""),
     ("store verify --dir @/data/log --keys @/data/keys --name cluster", ""),
     ("store repair --accept --dir @/data/log --keys @/data/keys --name cluster", ""),

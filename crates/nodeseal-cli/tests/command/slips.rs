@@ -27,6 +27,7 @@ mod prefix;
 mod receiver;
 mod recovery_use;
 mod remove_lock;
+mod restore;
 mod salvage;
 #[cfg(target_os = "linux")]
 mod salvage_check;

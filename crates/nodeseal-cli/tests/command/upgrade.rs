@@ -129,7 +129,10 @@ fn an_upgraded_store_serves_every_command() {
     old.ok("unlock-key confirm --new-key-file new.key");
     let old = Old(old.0, "--data-dir rotating --unlock-key-file new.key");
     old.ok("audit verify");
-    assert_eq!(code(&old.bare("restore b --data-dir restored --unlock-key-file rotating.key")), 0);
+    assert_eq!(
+        code(&old.bare("restore b --keep-keys --data-dir restored --unlock-key-file rotating.key")),
+        0
+    );
 }
 
 #[test]

@@ -64,7 +64,7 @@ fn a_tpm_opens_the_store_for_every_kind_of_command() {
     for line in ["remove-lock", "recovery drop", "unlock-method rm tpm", "restore saved --verify"] {
         assert_eq!(place.code(line), 3, "{line}");
     }
-    place.ok(&format!("restore saved --data-dir restored {KEY}"));
+    place.ok(&format!("restore saved --data-dir restored --to restored.key {KEY}"));
     assert_eq!(place.ok("unlock-method ls -q --data-dir restored"), "");
 }
 

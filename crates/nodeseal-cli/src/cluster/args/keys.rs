@@ -102,9 +102,22 @@ pub(crate) struct Restore {
     /// Shows when the backup was made and which key it needs. It takes no key, and checks nothing.
     #[arg(long, conflicts_with_all = ["data_dir", "verify"])]
     pub(crate) info: bool,
-    /// The directory to create. If it exists, it must be empty. NODESEAL_DATA_DIR does not apply here.
+    /// The directory to create. If it exists, it must be empty or left over from an interrupted `restore`.
+    /// NODESEAL_DATA_DIR does not apply here.
     #[arg(long, value_name = "DIR", required_unless_present_any = ["verify", "info"])]
     pub(crate) data_dir: Option<PathBuf>,
+    /// The file for the restored store's new unlock key (0600), which must not exist; `-` for standard output.
+    ///
+    /// Only that key opens the store. The backup's keys count as leaked, and the store has no recovery key.
+    #[arg(long, value_name = "FILE|-", group = "keys", conflicts_with_all = ["verify", "info"])]
+    pub(crate) to: Option<PathBuf>,
+    /// Like --to, but runs this shell command with the new key on its standard input, and continues only if it succeeds.
+    #[arg(long, value_name = "COMMAND", long_help = RECEIVER_HELP)]
+    #[arg(group = "keys", conflicts_with_all = ["verify", "info"])]
+    pub(crate) to_command: Option<String>,
+    /// Keeps the backup's unlock key and recovery key, even if they were replaced or have leaked since.
+    #[arg(long, group = "keys", conflicts_with_all = ["verify", "info"])]
+    pub(crate) keep_keys: bool,
     /// The name of the new cluster. Defaults to the name in the backup.
     #[arg(long)]
     pub(crate) cluster: Option<String>,

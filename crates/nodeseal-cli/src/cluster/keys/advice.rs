@@ -31,7 +31,7 @@ impl From<KeyRefusal> for Failure {
 }
 
 /// Describes a duty and the commands that fulfill it.
-pub(super) fn duty(duty: &Duty) -> String {
+pub(in crate::cluster) fn duty(duty: &Duty) -> String {
     match duty {
         Duty::ConfirmUnlockKey => {
             "the old unlock key and the new one both open the store, until `unlock-key confirm` or `withdraw`"

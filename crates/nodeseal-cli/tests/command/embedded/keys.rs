@@ -185,7 +185,8 @@ fn a_backup_is_verified_and_becomes_another_store() {
     assert_eq!(with(&data.file("wrong")).status.code(), Some(3));
     assert!(out(&with(&key)).contains("opens with   the unlock key"));
 
-    let restore = ["restore", text(&backup), "--unlock-key-file", text(&key), "--data-dir"];
+    let restore =
+        ["restore", text(&backup), "--keep-keys", "--unlock-key-file", text(&key), "--data-dir"];
     let restore = [&restore[..], &[text(&dir), "--cluster", "second", "--node", "m2"]].concat();
     assert!(run(&restore, b"").status.success());
     assert_eq!(run(&restore, b"").status.code(), Some(1), "it exists");

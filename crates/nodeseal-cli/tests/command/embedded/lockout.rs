@@ -32,7 +32,7 @@ impl Data {
 
     fn restored(&self, backup: &str, more: &[&str]) -> Self {
         let new = Self { dir: tempfile::tempdir().unwrap(), key: self.key.clone() };
-        new.ok(&[&["restore", &self.at(backup)], more].concat());
+        new.ok(&[&["restore", &self.at(backup), "--keep-keys"], more].concat());
         new
     }
 

@@ -227,7 +227,7 @@ fn a_restored_store_does_not_forget_the_key_that_it_inherited() {
     let [backup, new] = ["backup", "new"].map(|name| old.dir.path().join(name));
     old.ok(&["backup", backup.to_str().unwrap()]);
     let data = Data { dir: tempfile::tempdir().unwrap(), key: old.key.clone() };
-    data.ok(&["restore", backup.to_str().unwrap()]);
+    data.ok(&["restore", backup.to_str().unwrap(), "--keep-keys"]);
     data.ok(&["unlock-key", "rotate", "--to", new.to_str().unwrap()]);
     data.ok(&["unlock-key", "withdraw"]);
     let (code, plan) = data.plan("unlock-key", &now(), &[]);

@@ -28,7 +28,7 @@ fn a_restored_store_survives_a_bit_in_its_snapshot_before_and_after_a_leak() {
     let backup = backup.to_str().unwrap();
     old.ok(&["backup", backup]);
     let mut data = Data { dir: tempfile::tempdir().unwrap(), key: old.key.clone() };
-    data.ok(&["restore", backup]);
+    data.ok(&["restore", backup, "--keep-keys"]);
 
     let files = snapshot(&data);
     let intact = fs::read(&files[0]).unwrap();

@@ -179,7 +179,7 @@ fn lost_entries_are_named_and_not_repaired() {
         assert!(output.status.success(), "{}", err(&output));
         out(&output)
     };
-    restored(&["restore", &backup]);
+    restored(&["restore", &backup, "--keep-keys"]);
     let left = restored(&["secret", "ls", "--format", "{{.Name}}"]);
     assert!(left == "a\nc\n" || left == "a\nb\n", "{left}");
     let named = err(&output).matches("out of date: secret ").count();
@@ -220,7 +220,7 @@ fn what_is_salvaged_opens_with_the_present_unlock_key_alone() {
     };
     let salvaged = with(&new, &["backup", "--salvage", &backup, "--data-dir", &data.path()]);
     assert_eq!(salvaged.0, Some(4), "{}", salvaged.1);
-    let restored = with(&new, &["restore", &backup, "--data-dir", &dir]);
+    let restored = with(&new, &["restore", &backup, "--keep-keys", "--data-dir", &dir]);
     assert_eq!(restored.0, Some(0), "{}", restored.1);
     assert_eq!(with(&new, &["status", "--data-dir", &dir]).0, Some(0));
     assert_eq!(with(&old, &["status", "--data-dir", &dir]).0, Some(3));
@@ -234,8 +234,15 @@ fn what_is_salvaged_from_before_the_first_lock_record_stays_locked() {
     write(&segment, &bytes);
     let (backup, dir, key) = (data.path() + ".backup", data.path() + ".restored", data.key_file());
     assert_eq!(data.run(&["backup", "--salvage", &backup], "").status.code(), Some(4));
-    let restore =
-        ["restore", &backup, "--data-dir", &dir, "--unlock-key-file", key.to_str().unwrap()];
+    let restore = [
+        "restore",
+        &backup,
+        "--keep-keys",
+        "--data-dir",
+        &dir,
+        "--unlock-key-file",
+        key.to_str().unwrap(),
+    ];
     assert!(run(&restore, b"").status.success());
     assert!(!run(&["secret", "ls", "--data-dir", &dir], b"").status.success());
 }
@@ -262,7 +269,7 @@ fn what_comes_before_damage_is_salvaged_from_a_log_that_was_rewritten() {
             |words: &[&str], dir: &str| run(&[words, &["--data-dir", dir], &key].concat(), b"");
         let output = with(&["backup", "--salvage", &backup], &data.path());
         assert_eq!(output.status.code(), Some(4), "{}", err(&output));
-        assert!(with(&["restore", &backup], &dir).status.success());
+        assert!(with(&["restore", &backup, "--keep-keys"], &dir).status.success());
         let output = with(&["secret", "ls", "--format", "{{.Name}}"], &dir);
         assert_eq!(out(&output), "a\nb\nc\n", "{}", err(&output));
     }

@@ -82,7 +82,10 @@ impl Made {
         let unfinished = ["retiring", "that leaked", "interrupted"];
         assert!(!unfinished.iter().any(|it| status.contains(it)), "{what}: {status}");
         assert!(works("audit verify"), "{what}: the audit file");
-        assert!(!line.starts_with("backup") || works("restore @/old-backup"), "{what}: the backup");
+        assert!(
+            !line.starts_with("backup") || works("restore @/old-backup --keep-keys"),
+            "{what}: the backup"
+        );
     }
 }
 
@@ -181,7 +184,8 @@ fn create(line: &str, key: &str, secrets: &[&str]) {
 #[test]
 #[ignore = "needs strace"]
 fn no_error_and_no_kill_leaves_half_of_a_restored_backup() {
-    create("restore @/old-backup", "key", &["password", "unused"]);
+    create("restore @/old-backup --keep-keys", "key", &["password", "unused"]);
+    create("restore @/old-backup --to @/new-key", "new-key", &["password", "unused"]);
 }
 
 #[test]

@@ -63,7 +63,7 @@ fn a_slow_backup_does_not_replace_a_later_one() {
         made.ok(&dir, "backup @/backup --wait 60s", "");
         assert!(slow.join().unwrap().0.status.success());
     });
-    made.ok(&dir, "restore @/backup", "");
+    made.ok(&dir, "restore @/backup --keep-keys", "");
     copy(&dir.join("new"), &dir.join("data"));
     assert!(made.ok(&dir, "secret ls", "").contains("late"));
 }

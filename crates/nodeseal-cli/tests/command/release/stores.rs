@@ -108,7 +108,7 @@ fn the_backup_restores_with_the_unlock_key_and_with_the_recovery_keys_shares() {
     for (name, key) in [("one", "unlock.key"), ("two", "combined.key")] {
         let options = format!("--data-dir {name} --unlock-key-file {key}");
         let store = Store(&dir, &options);
-        store.ok("restore locked.backup");
+        store.ok("restore locked.backup --keep-keys");
         for query in ["secret inspect db card binary", "service inspect web billing"] {
             let [restored, original] =
                 [&options, LOCKED].map(|store| json(&dir.run(&format!("{query} {store}"))));
@@ -177,7 +177,7 @@ fn a_passphrase_a_backup_of_version_2_and_interrupted_upgrades_give_the_payload(
     let dir = Unpacked::new("5043cca3", "stores.tar.xz");
     for (name, key, first) in [
         ("locked", " --passphrase-file passphrase", "status"),
-        ("restored", " --unlock-key-file unlock.key", "restore locked.backup"),
+        ("restored", " --unlock-key-file unlock.key", "restore locked.backup --keep-keys"),
     ] {
         let store = Store(&dir, &format!("--data-dir {name}{key}"));
         store.ok(first);

@@ -162,7 +162,7 @@ fn a_leak_from_before_a_restore_or_a_salvage_gets_a_plan() {
         me.ok(&format!("task run web --node {node}"));
         me.ok(&format!("{DELIVER} --node {node} --dir {node}"));
         me.0.shell("rm -r data");
-        me.ok("restore saved --data-dir data");
+        me.ok("restore saved --data-dir data --keep-keys");
         assert_eq!(me.close(what, at, if what.starts_with("node") { &[] } else { &["first"] }), 4);
     }
 }

@@ -45,7 +45,7 @@ pub(super) fn restart_the_file(place: &Place) {
 pub(super) fn restore(place: &Place) {
     ok(place, "backup saved");
     place.shell("rm -r data");
-    ok(place, "restore saved --data-dir data");
+    ok(place, "restore saved --data-dir data --keep-keys");
 }
 
 fn assumes_the_worst(lose: fn(&Place)) {

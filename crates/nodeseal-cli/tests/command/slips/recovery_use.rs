@@ -40,7 +40,9 @@ fn changing_reading_and_restoring_with_the_recovery_key_are_recorded() {
     assert_eq!(uses(&place, "data"), 5);
 
     for (key, expected) in [("rk", 1), ("key", 0)] {
-        place.ok(&format!("restore saved --data-dir by-{key} --unlock-key-file {key}"));
+        place.ok(&format!(
+            "restore saved --data-dir by-{key} --to new-{key} --unlock-key-file {key}"
+        ));
         assert_eq!(uses(&place, &format!("by-{key}")), expected);
     }
 }

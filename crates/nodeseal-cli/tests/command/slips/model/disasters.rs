@@ -111,15 +111,23 @@ impl Operator {
 
     fn restore_salvage(&mut self) {
         assert!(self.place.path("salvaged").exists(), "the salvage saved nothing");
-        self.restore("salvaged");
+        let keeps_keys = self.rng.bool();
+        self.restore("salvaged", keeps_keys);
         self.place.shell("rm salvaged");
     }
 
-    fn restore(&mut self, file: &str) {
+    fn restore(&mut self, file: &str, keeps_keys: bool) {
         self.place.shell("rm -r data");
-        let line = format!("restore {file} --data-dir data");
+        let new = (!keeps_keys).then(|| self.name("key"));
+        let keys =
+            new.as_ref().map_or_else(|| "--keep-keys".to_owned(), |new| format!("--to {new}"));
+        let line = format!("restore {file} --data-dir data {keys}");
         if !self.risk(&line) {
             self.run(&line);
+        }
+        if let Some(new) = new {
+            self.switch_to(new);
+            self.belief.revoked.extend(self.belief.recovery.take());
         }
         self.belief.revoked.extend(self.belief.passphrase.take());
         self.must(CHANGE);
@@ -129,14 +137,11 @@ impl Operator {
         self.backups.get(&fs::read(self.place.path(NIGHTLY)).ok()?).cloned()
     }
 
-    /// The restored store has the backup's keys, so the leak is declared again if they were revoked.
+    /// The restored store keeps the backup's keys only if none of them was revoked since.
     pub(super) fn restore_nightly(&mut self) {
         let Some(then) = self.nightly().filter(|then| then.next.is_none()) else { return };
         let now = std::mem::replace(&mut self.belief, then);
-        self.restore(NIGHTLY);
-        if now.key != self.belief.key || now.recovery != self.belief.recovery {
-            self.leak();
-        }
+        self.restore(NIGHTLY, now.key == self.belief.key && now.recovery == self.belief.recovery);
         let Belief { key, recovery, revoked, .. } = &mut self.belief;
         let all =
             now.revoked.into_iter().chain([now.key]).chain(now.passphrase).chain(now.recovery);

@@ -25,7 +25,7 @@ impl Operator {
         self.check_backups();
     }
 
-    fn switch_to(&mut self, new: String) {
+    pub(super) fn switch_to(&mut self, new: String) {
         let old = std::mem::replace(&mut self.belief.key, new);
         self.belief.revoked.extend((!old.is_empty()).then_some(old));
         self.belief.next = None;
