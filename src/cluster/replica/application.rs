@@ -13,7 +13,6 @@ use crate::key::{Card, LockRecord, UnlockKey};
 use crate::keyring::Keyring;
 use crate::seal::LogId;
 use crate::store::{Change, Store, StoreBackupInfo, VerifiedBackup};
-use crate::time::Time;
 
 /// The name of the store's own id in its metadata.
 const STORE_ID: &str = "application-store";
@@ -135,7 +134,7 @@ impl Cluster {
             Some((_, card)) if is_old || self.has_leaked(card) || self.keys.has_retired(card) => {
                 refuse("the cluster has had this unlock key before: restore it under a new one")
             }
-            Some((key, _)) => self.under(key),
+            Some((key, _)) => self.under_new_key(key),
         }
     }
 
@@ -146,17 +145,5 @@ impl Cluster {
         let (held, off) = (keyring.lock_record(), LockRecord::off(0));
         let record = self.lock_record().map_or(&off, |record| record);
         of_record(record) == of_record(&held) && record.same_recovery(&held)
-    }
-
-    /// Declares a leak, and leaves `key` as the only one.
-    fn under(mut self, key: &UnlockKey) -> Result<Self> {
-        let version = self.lock_record().map_or(0, |record| record.version()).saturating_add(1);
-        let request = Request::set_lock(LockRecord::locked(version, key).with_leak());
-        let command = Command::new(Time::now(), "", request);
-        let set = self.apply_noting(self.applied.saturating_add(1), command).0.result;
-        set.map_err(|_| Misuse::OutOfBounds("the cluster has used up its versions or indices"))?;
-        // Unlike that of a leak in a running cluster, this record was never in a log under a leaked DEK.
-        self.keys.lock_exposed = false;
-        Ok(self)
     }
 }
