@@ -5,12 +5,12 @@ use core::fmt;
 use secrecy::ExposeSecret;
 use subtle::{Choice, ConstantTimeEq};
 
-use super::SecretBytes;
 use super::memory::Pages;
 use super::report::{KEYS_AT_RISK, ORDINARY};
+use super::{KEY_LEN, SecretBytes, SecretKey};
 use crate::error::{Misuse, Result};
 
-/// A long-lived payload or attachment, in guarded pages of its own that are wiped on drop.
+/// A long-lived payload or attachment, in guarded memory that is wiped on drop.
 ///
 /// # Examples
 ///
@@ -35,13 +35,20 @@ pub struct GuardedBytes {
 
 enum Memory {
     Guarded(Pages),
+    /// It shares its page with other keys.
+    Key(SecretKey),
     Ordinary(SecretBytes),
 }
 
 impl GuardedBytes {
     /// Copies an attachment or a passphrase, which is protected like a key: before any payload.
     pub(crate) fn key(bytes: &[u8]) -> Self {
-        Self::new(bytes, true)
+        if bytes.len() != KEY_LEN {
+            return Self::new(bytes, true);
+        }
+        // A node never drops a row key, so a page for each would use up the locked memory.
+        let key = SecretKey::init(|key| key.copy_from_slice(bytes));
+        Self { memory: Memory::Key(key), len: KEY_LEN, at_risk: 0 }
     }
 
     fn new(bytes: &[u8], is_key: bool) -> Self {
@@ -69,6 +76,7 @@ impl GuardedBytes {
                 assert!(pages.is_kept(), "a forked process has none of its parent's payloads");
                 &pages.get()[..self.len]
             }
+            Memory::Key(key) => key.expose(),
             Memory::Ordinary(bytes) => bytes.expose(),
         }
     }
@@ -77,6 +85,7 @@ impl GuardedBytes {
     pub(crate) fn check(&self) -> Result<()> {
         match &self.memory {
             Memory::Guarded(pages) if !pages.is_kept() => Err(Misuse::Forked.into()),
+            Memory::Key(key) => key.check(),
             _ => Ok(()),
         }
     }

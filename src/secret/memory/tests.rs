@@ -103,6 +103,25 @@ fn a_thousand_keys_are_locked_within_a_containers_limit() {
 }
 
 #[test]
+fn hundreds_of_row_keys_are_locked_within_a_containers_limit() {
+    with_limit(64 << 10, || {
+        let (disk, me) = (Arc::new(SimFs::new()), Identity::new("prod", "m1").unwrap());
+        let at = || Location::on(disk.clone(), "/keys");
+        let keyring = Keyring::create(at(), &me, Protector::none(), &[]).unwrap();
+        keyring.manage_rows();
+        for _ in 0..200 {
+            keyring.row_keys(None).seal("table", "name", b"value").unwrap();
+            _ = keyring.rotate_dek(crate::Reason::Requested).unwrap();
+            _ = keyring.sweep().unwrap().finish_after(|| Ok(())).unwrap();
+        }
+        require_protection().unwrap();
+        drop(keyring);
+        let _reopened = Keyring::open(at(), &me, crate::LockPolicy::Any).unwrap();
+        require_protection().unwrap();
+    });
+}
+
+#[test]
 #[ignore = "needs `ulimit -l` of 1024"]
 fn payloads_are_locked_as_far_as_the_limit_goes_and_leave_mappings_to_the_process() {
     with_limit(1 << 20, || {
