@@ -311,16 +311,19 @@ fn dropping_a_recovery_key_does_not_decline_a_new_one() {
 
 #[test]
 fn the_lock_is_removed_only_on_a_node_that_starts_without_it() {
-    for (policy, restarts) in
-        [LockPolicy::Locked, LockPolicy::Any].into_iter().flat_map(|it| [(it, false), (it, true)])
-    {
+    let starts = |policy| [(policy, None), (policy, Some(true)), (policy, Some(false))];
+    for (policy, by_the_dir) in [LockPolicy::Locked, LockPolicy::Any].into_iter().flat_map(starts) {
         let ([key], dir) = (keys(), tempfile::tempdir().unwrap());
         let home = NodeDir::new(dir.path(), me(), drop).lock_policy(policy);
         let mut store = home.create(Protector::unlock_key(&key), &[]).unwrap();
-        if restarts {
+        if let Some(by_the_dir) = by_the_dir {
             drop(store);
             let way = Way::key(UnlockKey::from_text(&key.to_text()).unwrap());
-            store = home.open(&home.unlock(Some(way), || false).unwrap()).unwrap();
+            let keyring = match by_the_dir {
+                true => home.unlock(Some(way), || false).unwrap(),
+                false => Keyring::unlock(dir.path().join("keys"), &me(), &key).unwrap(),
+            };
+            store = home.open(&keyring).unwrap();
         }
         let node = Node { replica: Replica::open(store, home.audit_path()).unwrap(), dir };
         if policy == LockPolicy::Any {

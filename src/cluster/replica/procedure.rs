@@ -186,7 +186,8 @@ impl<L> Replica<L> {
     }
 
     fn must_stay_locked(&self) -> bool {
-        self.keyring.shared().usage.must_stay_locked.load(Relaxed)
+        let usage = &self.keyring.shared().usage;
+        usage.must_stay_locked.load(Relaxed) || usage.is_opened_locked.load(Relaxed)
     }
 
     fn is_held_back(&self, view: &Cluster) -> bool {
