@@ -197,7 +197,11 @@ fn sealed(seeds: &mut Seeds) {
         }
     }
 
-    seeds.add("saved_rows", "version-1", include_bytes!("../../../tests/data/seal/saved-rows-1.bin"));
+    seeds.add(
+        "saved_rows",
+        "version-1",
+        include_bytes!("../../../tests/data/seal/saved-rows-1.bin"),
+    );
 
     let numbers: Vec<u8> = (1..=7_u64).chain([5]).flat_map(u64::to_le_bytes).collect();
     let state = |snapshot: &[u8], vote: &[u8]| [&[1], &numbers[..], snapshot, vote].concat();

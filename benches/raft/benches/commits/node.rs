@@ -10,7 +10,8 @@ use std::{fmt, fs};
 use nodeseal::store::Options;
 use nodeseal::{Identity, Keyring, Store, UnlockKey};
 use nodeseal_openraft10::{
-    Application, ClusterCommand, ClusterOutcome, Forward, LogStore, Reply, Transfer, WithKeys, check_leader,
+    Application, ClusterCommand, ClusterOutcome, Forward, LogStore, Reply, Transfer, WithKeys,
+    check_leader,
 };
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};

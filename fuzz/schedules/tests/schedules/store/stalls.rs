@@ -25,7 +25,9 @@ fn stall() {
 }
 
 impl Fs for Stalling {
-fn available(&self, dir: &Path) -> io::Result<Option<u64>> { self.disk.available(dir) }
+    fn available(&self, dir: &Path) -> io::Result<Option<u64>> {
+        self.disk.available(dir)
+    }
 
     fn open_read(&self, path: &Path) -> io::Result<Box<dyn File>> {
         stall();
