@@ -228,9 +228,7 @@ impl Made {
             self.ok(&dir, "unlock-key withdraw", "");
         } else if line == "audit restart" {
             fs::remove_file(dir.join("data/audit.log.end")).unwrap();
-        } else if line == "recovery enroll @/new-card" {
-            self.ok(&dir, "recovery drop", "");
-        } else if line == "recovery decline" {
+        } else if line == "recovery enroll @/new-card" || line == "recovery decline" {
             self.ok(&dir, "recovery drop", "");
         } else if line.starts_with("unlock-method") && !line.contains(" add ") {
             self.ok(&dir, "unlock-method add passphrase", "a long phrase");
