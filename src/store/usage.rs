@@ -49,14 +49,6 @@ pub struct FreeSpace {
     pub free: u64,
 }
 
-impl RebuildRoom {
-    /// Returns `true` if the log's disk and the database's have this many free bytes.
-    #[must_use]
-    pub fn has(&self, [log, database]: [u64; 2]) -> bool {
-        self.log.free >= log && self.database.as_ref().is_none_or(|it| it.free >= database)
-    }
-}
-
 impl Store {
     /// Returns the room on the disks of the log and of the databases under row keys. It is public for `nodeseal-raft`.
     #[doc(hidden)]

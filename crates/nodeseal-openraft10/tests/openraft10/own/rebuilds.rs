@@ -83,6 +83,23 @@ async fn a_database_on_a_disk_of_its_own_waits_for_room_there() {
 }
 
 #[tokio::test]
+async fn the_duty_follows_the_disk_that_lacks_room() {
+    let mut node = Node::with(8, Some(DATABASE), Opens::InSave).await;
+    *node.disk.0.database_free.lock().unwrap() = Some(99 * MIB);
+    node.leave_free(3 * MIB);
+    node.leak().await;
+    for (log, database, named) in
+        [(3, 99, &["/raft"][..]), (4, 1, &["/raft", DATABASE]), (99, 1, &[DATABASE])]
+    {
+        node.leave_free(log * MIB);
+        *node.disk.0.database_free.lock().unwrap() = Some(database * MIB);
+        assert_eq!(node.retry().await, [1, 0]);
+        let asked = node.asks_for().await;
+        assert_eq!(Vec::from_iter(asked.iter().map(|it| it.1.to_str().unwrap())), named);
+    }
+}
+
+#[tokio::test]
 async fn the_logs_disk_needs_room_for_the_rows_only_if_it_holds_them() {
     // In memory, on a disk with unknown space, on a large disk, and beside the log.
     let places = [(None, None), (Some("unknown"), None), (Some(DATABASE), Some(99 * MIB))];

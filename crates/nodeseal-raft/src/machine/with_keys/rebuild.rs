@@ -5,12 +5,14 @@
 //! synced, and never needs a leaked key.
 
 use std::io::{self, ErrorKind::StorageFull, Write};
+use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use nodeseal::Store;
 use nodeseal::cluster::{Engine, Replica};
 use nodeseal::keyring::{HeldRowKeys, RowKeys};
+use nodeseal::store::RebuildRoom;
 
 use super::{WithKeys, invalid};
 use crate::format::{Entry, parts};
@@ -21,10 +23,39 @@ use crate::{Data, NodeId, Snapshot, Transfer, io_error};
 /// The reason why a rebuild waits.
 #[derive(Clone, Copy)]
 pub(super) enum PutOff {
-    /// It needs this many free bytes on the log's disk, and on a disk that only the database is on.
-    Room([u64; 2]),
+    Room(Needs),
     /// `save` has opened no row, so `load` would leave all of them under the leaked keys.
     Unopened,
+}
+
+/// The sizes that an attempt has measured, in bytes.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Needs {
+    snapshot: u64,
+    /// The new rows, in pages that may be half empty.
+    rows: u64,
+}
+
+impl Needs {
+    /// Returns the bytes for the log's disk: the snapshot and its spare, the log meanwhile, and any rows on that disk.
+    fn beside_log(self, room: &RebuildRoom) -> u64 {
+        2 * self.snapshot + room.segment + if room.is_shared { self.rows } else { 0 }
+    }
+
+    /// Returns what to ask of the operator for the log's disk. An ordinary snapshot that was put off goes first.
+    fn ask_beside_log(self, room: &RebuildRoom) -> (u64, PathBuf) {
+        (self.beside_log(room) + self.snapshot, room.log.dir.clone())
+    }
+
+    /// Returns what to ask of the operator, for each disk that lacks room.
+    fn lacks(self, room: &RebuildRoom) -> Vec<(u64, PathBuf)> {
+        let log = (room.log.free < self.beside_log(room)).then(|| self.ask_beside_log(room));
+        let database = room.database.iter().filter(|it| it.free < self.rows);
+        // With the rows that are written meanwhile.
+        log.into_iter()
+            .chain(database.map(|it| (self.rows + room.segment, it.dir.clone())))
+            .collect()
+    }
 }
 
 impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
@@ -119,7 +150,14 @@ pub(super) fn is_due(store: &Store, put_off: Option<PutOff>) -> bool {
         && match put_off {
             None => true,
             Some(PutOff::Unopened) => SavedRows::of(store) != SavedRows::Unopened,
-            Some(PutOff::Room(needs)) => store.rebuild_room().is_ok_and(|room| room.has(needs)),
+            Some(PutOff::Room(needs)) => store.rebuild_room().is_ok_and(|room| {
+                let lacks = needs.lacks(&room);
+                let has_room = lacks.is_empty();
+                if !has_room {
+                    store.keyring().set_rows_lack(lacks);
+                }
+                has_room
+            }),
         }
 }
 
@@ -136,7 +174,7 @@ async fn build_with_room<N: NodeId, M: Data>(
         return Ok(Err(earlier));
     }
     let room = match replica.threads.run(Store::rebuild_room).await?.map_err(io_error) {
-        Err(error) if store.is_shortage(&error) => return Ok(Err(PutOff::Room([0; 2]))),
+        Err(error) if store.is_shortage(&error) => return Ok(Err(PutOff::Room(Needs::default()))),
         room => Arc::new(room?),
     };
     let (seen, noted) = (Arc::clone(&room), Arc::clone(&measured));
@@ -145,29 +183,20 @@ async fn build_with_room<N: NodeId, M: Data>(
         let mut to =
             Metered { to, len: 0, limit: seen.log.free.saturating_sub(seen.segment) / copies };
         let (rows, written) = RowKeys::measure(|| write(&mut to));
-        // The new rows in pages that may be half empty, the snapshot and its spare, and the log meanwhile.
-        let rows = 2 * rows.max(to.len);
-        let needs = [2 * to.len + seen.segment + if seen.is_shared { rows } else { 0 }, rows];
-        noted.get_or_init(|| (needs, to.len));
-        written.and_then(|it| if seen.has(needs) { Ok(it) } else { Err(StorageFull.into()) })
+        let needs = noted.get_or_init(|| Needs { snapshot: to.len, rows: 2 * rows.max(to.len) });
+        let fits = needs.lacks(&seen).is_empty();
+        written.and_then(|it| if fits { Ok(it) } else { Err(StorageFull.into()) })
     };
     let built = async {
         replica.note_audit().await?;
         snapshots.build_with_change(&covers, metered).await
     };
-    let (built, (needs, len)) = (built.await, measured.get().copied().unwrap_or(([1, 0], 0)));
-    let mut lacks = Vec::new();
-    if built.as_ref().is_err_and(is_full) {
-        if room.has(needs) {
-            replica.put_off_snapshots(true);
-        }
-        if room.has(needs) || room.log.free < needs[0] {
-            // An ordinary snapshot that was put off goes first, once there is room.
-            lacks.push((needs[0] + len, room.log.dir.clone()));
-        }
-        let database = room.database.iter().filter(|it| it.free < needs[1]);
-        // With the rows that are written meanwhile.
-        lacks.extend(database.map(|it| (needs[1] + room.segment, it.dir.clone())));
+    let (built, needs) = (built.await, measured.get().copied().unwrap_or_default());
+    let is_full = built.as_ref().is_err_and(is_full);
+    let mut lacks = if is_full { needs.lacks(&room) } else { Vec::new() };
+    if is_full && lacks.is_empty() {
+        replica.put_off_snapshots(true);
+        lacks.push(needs.ask_beside_log(&room));
     }
     store.keyring().set_rows_lack(lacks);
     match built {
