@@ -131,7 +131,7 @@ impl<E: Consensus> Manager<E> {
     /// | your own, around an [`AsyncReplica`](crate::machine::AsyncReplica) | the cluster's part, and **none of your state** | your own code |
     ///
     /// It has none of the keyring's attachments, and so no row keys. If the node has row keys, and no `save` has shown that the
-    /// snapshot holds opened rows, the call first waits for a new snapshot.
+    /// snapshot holds opened rows, the call first waits for a new snapshot, and fails if the disk has no room for that.
     ///
     /// It needs a running majority, so that a timer on a node that is cut off saves no old state. If the majority is
     /// lost, call [`Manager::backup_alone`].
@@ -153,10 +153,12 @@ impl<E: Consensus> Manager<E> {
         let store = self.replica.store();
         let is_in_doubt =
             store.keyring().has_row_keys() && SavedRows::of(store) != SavedRows::Opened;
-        while is_in_doubt
-            && store.snapshot_at().is_some_and(|at| at.index < synced)
-            && !self.replica.puts_off_snapshots()
-        {
+        while is_in_doubt && store.snapshot_at().is_some_and(|at| at.index < synced) {
+            if self.replica.puts_off_snapshots() {
+                let why = "no backup was written: the disk has no room for a snapshot, which must first show that \
+                           the rows can be restored; free some space, or use `backup_alone`";
+                return Err(io::Error::new(io::ErrorKind::StorageFull, why));
+            }
             self.engine.compact(u64::MAX).await?;
             self.engine.sleep(PAUSE).await;
         }

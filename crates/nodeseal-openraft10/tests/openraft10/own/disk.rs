@@ -27,6 +27,8 @@ pub struct State {
     pub lacks_descriptors: AtomicBool,
     /// No key file can be written, as if those had a full disk of their own.
     pub refuses_key_file: AtomicBool,
+    /// No file can be created beside the log, as under a quota.
+    pub refuses_snapshots: AtomicBool,
     pub holds_syncs: AtomicBool,
     /// Each sync fails for lack of space, as on a file system that allocates late.
     pub fails_syncs: AtomicBool,
@@ -75,7 +77,9 @@ impl Fs for Disk {
         Ok(own.or_else(|| Some(self.0.size.load(SeqCst).saturating_sub(self.used()))))
     }
     fn create_new(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        if path.starts_with("/keys") && self.0.refuses_key_file.load(SeqCst) {
+        if path.starts_with("/keys") && self.0.refuses_key_file.load(SeqCst)
+            || path.starts_with("/raft") && self.0.refuses_snapshots.load(SeqCst)
+        {
             return Err(io::ErrorKind::StorageFull.into());
         }
         self.open(|files| files.create_new(path))

@@ -46,8 +46,11 @@ macro_rules! copies {
         }
 
         #[tokio::test(flavor = "multi_thread")]
-        async fn a_joiner_that_has_only_received_copied_rows_writes_no_backup() {
-            let (group, dir) = (Group::made(2), tempfile::tempdir().unwrap());
+        async fn a_joiner_that_has_saved_nothing_yet_writes_no_backup_with_or_without_room_to_try()
+        {
+            let (mut group, dir) = (Group::made(2), tempfile::tempdir().unwrap());
+            let disk = Disk::of(&group.disks[1], u64::MAX / 4);
+            group.dirs[1] = disk.dir(2, drop);
             let (leader, _) = with_database(&group, 1, dir.path(), Opens::Never).await;
             leader.initialize_all(1..=1).await;
             write_kib(std::slice::from_ref(&leader), 4, 1).await;
@@ -68,7 +71,19 @@ macro_rules! copies {
                 (rows.saves.load(SeqCst), rows.database.unwrap().loads.load(SeqCst)),
                 (0, 1)
             );
-            assert!(matches!(joiner.backup(BACKUP).await, Err(ManagerError::Failed(_))));
+            for (has_room, kind) in
+                [(false, io::ErrorKind::StorageFull), (true, io::ErrorKind::InvalidData)]
+            {
+                disk.0.refuses_snapshots.store(!has_room, SeqCst);
+                // More free space ends the pause after a snapshot that did not fit.
+                tokio::time::sleep(Duration::from_secs(has_room.into())).await;
+                disk.0.size.fetch_add(99 * MIB, SeqCst);
+                until(async || match joiner.backup(BACKUP).await {
+                    Err(ManagerError::Failed(error)) => error.kind() == kind,
+                    other => panic!("{other:?}"),
+                })
+                .await;
+            }
         }
 
         #[tokio::test(flavor = "multi_thread")]
