@@ -99,8 +99,7 @@ impl<E> Manager<E> {
     ///
     /// The outcome never arrives on a node that was removed from the cluster, or if a snapshot replaced the entry.
     /// Only [`Manager::maintain`] does not count the time without a leader, because a node may start long before the others are
-    /// unlocked. While this node rebuilds its [rows](nodeseal::keyring::RowKeys), the error is [`ManagerError::Failed`], of the
-    /// kind `TimedOut`, and says so.
+    /// unlocked.
     #[must_use]
     pub const fn with_deadline(mut self, deadline: Duration) -> Self {
         self.deadline = deadline;
@@ -369,12 +368,6 @@ impl<E: Consensus> Manager<E> {
     ) -> Result<T, ManagerError> {
         match select(pin!(work), pin!(self.engine.sleep(self.deadline))).await {
             Either::Left((done, _)) => done,
-            Either::Right(_) if self.replica.is_rebuilding() => {
-                let why = format!(
-                    "the outcome is unknown: {REBUILDING}. Read the state before you retry"
-                );
-                Err(io::Error::new(io::ErrorKind::TimedOut, why).into())
-            }
             Either::Right(_) => Err(ManagerError::OutcomeUnknown),
         }
     }

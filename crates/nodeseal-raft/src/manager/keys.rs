@@ -7,7 +7,7 @@ use nodeseal::Alert;
 use nodeseal::cluster::{BackupInfo, Duty, KeyIntent, KeyRefusal, KeyStep, Refusal, Unopened};
 use nodeseal::store::StoreBackupInfo;
 
-use super::{Again, Consensus, Manager, ManagerError, Members, OVERTAKEN, PAUSE};
+use super::{Again, Consensus, Manager, ManagerError, Members, OVERTAKEN, PAUSE, REBUILDING};
 use crate::io_error;
 use crate::machine::SavedRows;
 use crate::survivor::with_term;
@@ -32,8 +32,30 @@ impl<E: Consensus> Manager<E> {
     /// # Errors
     ///
     /// Fails with [`ManagerError::Keys`] if the change is refused. [`KeyRefusal::Lagging`] names the managers that
-    /// must run their maintenance first. Otherwise fails like [`Manager::propose`] and [`Manager::maintain`].
+    /// must run their maintenance first. If a rebuild of this node's [rows](nodeseal::keyring::RowKeys) outlasts the deadline,
+    /// the error is [`ManagerError::Failed`], of the kind `TimedOut`. Otherwise fails like [`Manager::propose`] and
+    /// [`Manager::maintain`].
     pub async fn change_keys(
+        &self,
+        by: &str,
+        intent: &KeyIntent,
+    ) -> Result<Vec<Unopened>, ManagerError> {
+        self.take_steps(by, intent).await.map_err(|error| self.name_rebuild(error))
+    }
+
+    /// Says so if a rebuild is why a call has reached its deadline.
+    fn name_rebuild(&self, error: ManagerError) -> ManagerError {
+        match error {
+            ManagerError::OutcomeUnknown if self.replica.is_rebuilding() => io::Error::new(
+                io::ErrorKind::TimedOut,
+                format!("{REBUILDING}; repeat this call afterward"),
+            )
+            .into(),
+            error => error,
+        }
+    }
+
+    async fn take_steps(
         &self,
         by: &str,
         intent: &KeyIntent,
@@ -143,7 +165,8 @@ impl<E: Consensus> Manager<E> {
     /// of file. It is of the kind `InvalidData` while [`Alert::RowsUnopened`] lasts, because no restore could read the rows.
     pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<BackupInfo, ManagerError> {
         let path = path.into();
-        let synced = self.in_time(self.sync_after_election()).await.map_err(without_majority)?;
+        let synced = self.in_time(self.sync_after_election()).await;
+        let synced = synced.map_err(|error| without_majority(self.name_rebuild(error)))?;
         self.check_saved_rows(synced).await?;
         Ok(self.replica.run(move |replica| replica.backup(path)).await?.map_err(io_error)?)
     }

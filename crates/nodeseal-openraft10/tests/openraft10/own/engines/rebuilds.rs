@@ -76,7 +76,9 @@ macro_rules! rebuilds {
             let meanwhile = async {
                 until(async || database.loads.load(SeqCst) == 1).await;
                 let late = manager.clone().with_deadline(Duration::from_millis(100)).change_keys("alice", &leak).await;
+                let synced = manager.clone().with_deadline(Duration::from_millis(100)).sync().await;
                 database.holds_loads.store(false, SeqCst);
+                assert!(matches!(synced, Err(ManagerError::OutcomeUnknown)), "{synced:?}");
                 late
             };
             let (changed, late) = tokio::join!(manager.change_keys("alice", &leak), meanwhile);
