@@ -71,7 +71,7 @@ pub struct RowKeys {
 
 impl RowKeys {
     /// Declares that the application's `save` writes no sealed row, although it opens none on its own thread. It may save from a
-    /// copy in plaintext, or open the rows on other threads. Call it at each start, before the manager opens.
+    /// copy in plaintext, open the rows on other threads, or write other state while it has no rows. Call it at each start, before the manager opens.
     ///
     /// Without this call, a node takes a `save` of 1 KiB or more that opens no row for one that copies the sealed rows. It then raises
     /// [`Alert::RowsUnopened`](crate::Alert::RowsUnopened), refuses backups, and puts a rebuild off.

@@ -154,8 +154,8 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
         self.shared.maintain().await
     }
 
-    /// Locks, unlocks, rotates, declares a leak, changes the recovery key or evicts a manager, in the safe order. After
-    /// an error, call it again to resume. [`Manager::duties`] then lists what is left.
+    /// Sets or removes the lock, rotates, declares a leak, changes the recovery key or evicts a manager, in the safe
+    /// order. After an error, call it again to resume. [`Manager::duties`] then lists what is left.
     ///
     /// # Errors
     ///

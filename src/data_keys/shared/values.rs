@@ -19,7 +19,7 @@ impl<D: Database> SharedKeys<D> {
     ///
     /// The cluster and its [tenants](SharedKeys::tenant) never overwrite each other's values, except under
     /// [`StartOptions::adopting_tenants`](super::StartOptions::adopting_tenants). For that, it reads the row first. It
-    /// saves that read in a database without tenants, if this node can scan every declared label.
+    /// skips that read in a database without tenants, if this node can scan every declared label.
     ///
     /// # Errors
     ///
