@@ -214,7 +214,7 @@ mod tests {
 
     impl File for Scratched {
         fn drop_cache(&self) -> io::Result<()> {
-            Err(io::ErrorKind::Unsupported.into())
+            Err(Unsupported.into())
         }
 
         fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {

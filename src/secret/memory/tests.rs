@@ -116,7 +116,7 @@ fn hundreds_of_row_keys_are_locked_within_a_containers_limit() {
         }
         require_protection().unwrap();
         drop(keyring);
-        let _reopened = Keyring::open(at(), &me, crate::LockPolicy::Any).unwrap();
+        let _reopened = Keyring::open(at(), &me, LockPolicy::Any).unwrap();
         require_protection().unwrap();
     });
 }
