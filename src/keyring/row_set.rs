@@ -128,11 +128,15 @@ impl Keeper {
         self.is_managed() && self.ring().keys.values().any(|key| key.has_leaked)
     }
 
-    /// Returns the last leak that the key file has followed, if it has row keys or somebody has a handle to make one.
+    /// Returns `true` if there are row keys, or somebody has a handle to make one.
+    pub(super) fn is_used(self: &Arc<Self>) -> bool {
+        !self.ring().keys.is_empty() || Arc::weak_count(self) > 0
+    }
+
+    /// Returns the last leak that the key file has followed, if row keys [are used](Self::is_used).
     #[cfg(feature = "cluster")]
     pub(crate) fn followed_leak(self: &Arc<Self>) -> Option<u64> {
-        let ring = self.ring();
-        (!ring.keys.is_empty() || Arc::weak_count(self) > 0).then_some(ring.leak)
+        self.is_used().then(|| self.ring().leak)
     }
 }
 

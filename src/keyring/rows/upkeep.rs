@@ -90,6 +90,12 @@ impl Keyring {
         !self.shared.rows.ring().keys.is_empty()
     }
 
+    /// Returns `true` also if the program only holds a [`RowKeys`](super::RowKeys), and has sealed nothing yet.
+    #[must_use]
+    pub fn uses_row_keys(&self) -> bool {
+        self.shared.rows.is_used()
+    }
+
     /// Returns `true` if the rows are to be rebuilt.
     #[must_use]
     pub fn has_exposed_rows(&self) -> bool {

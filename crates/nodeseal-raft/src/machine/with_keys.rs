@@ -303,7 +303,8 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
             let (_held, (earlier, own)) = (held, own?);
             let (opened, written) = RowKeys::measure(|| save::<A>(&cluster, own, to));
             let saved = SavedRows::after(written?, earlier + opened);
-            Ok(if has_row_keys { saved.record() } else { Change::new() })
+            let tells = has_row_keys || saved == SavedRows::Opened;
+            Ok(if tells { saved.record() } else { Change::new() })
         }));
         // Two snapshots of one state can differ, as those of a hash map do.
         builder.covers.id = Time::now().nanos().to_string();

@@ -152,7 +152,7 @@ impl<E: Consensus> Manager<E> {
     /// | [`WithKeys`](crate::machine::WithKeys) | also the application's state, as a [`StoreBackup`](nodeseal::store::StoreBackup) | [`restore_with`](crate::machine::restore_with) |
     /// | your own, around an [`AsyncReplica`](crate::machine::AsyncReplica) | the cluster's part, and **none of your state** | your own code |
     ///
-    /// It has none of the keyring's attachments, and so no row keys. If the node has row keys, and no `save` has shown that the
+    /// It has none of the keyring's attachments, and so no row keys. If the program uses those, and no `save` has shown that the
     /// snapshot holds opened rows, the call first waits for a new snapshot, and fails if the disk has no room for that.
     ///
     /// It needs a running majority, so that a timer on a node that is cut off saves no old state. If the majority is
@@ -175,7 +175,7 @@ impl<E: Consensus> Manager<E> {
     async fn check_saved_rows(&self, synced: u64) -> io::Result<()> {
         let store = self.replica.store();
         let is_in_doubt =
-            store.keyring().has_row_keys() && SavedRows::of(store) != SavedRows::Opened;
+            store.keyring().uses_row_keys() && SavedRows::of(store) != SavedRows::Opened;
         while is_in_doubt && store.snapshot_at().is_some_and(|at| at.index < synced) {
             if self.replica.puts_off_snapshots() {
                 let why = "no backup was written: the disk has no room for a snapshot, which must first show that \

@@ -10,6 +10,29 @@ macro_rules! copies {
             group.network.restore(backup, None, 9, &home).unwrap().1.all()
         }
 
+        /// Returns the leader, and a learner with its rows, which are still sealed for the leader.
+        async fn join_from_copied_rows(
+            group: &Group,
+            dir: &std::path::Path,
+        ) -> (Manager, Manager, Rows) {
+            let (leader, _) = with_database(group, 1, dir, Opens::Never).await;
+            leader.initialize_all(1..=1).await;
+            write_kib(std::slice::from_ref(&leader), 4, 1).await;
+            let (joiner, rows) = with_database(group, 2, dir, Opens::Never).await;
+            leader.raft().trigger().snapshot().await.unwrap();
+            let built = leader
+                .raft()
+                .wait(None)
+                .metrics(|it| it.snapshot.is_some(), "built")
+                .await
+                .unwrap();
+            leader.raft().trigger().purge_log(built.snapshot.unwrap().index).await.unwrap();
+            leader.raft().wait(None).metrics(|it| it.purged.is_some(), "purged").await.unwrap();
+            leader.raft().add_learner(2, raft::BasicNode::default(), true).await.unwrap();
+            joiner.sync().await.unwrap();
+            (leader, joiner, rows)
+        }
+
         #[tokio::test(flavor = "multi_thread")]
         async fn copied_rows_are_a_problem_and_fail_backups_until_the_program_opens_them() {
             let (mut group, dir) = (Group::made(1), tempfile::tempdir().unwrap());
@@ -51,20 +74,7 @@ macro_rules! copies {
             let (mut group, dir) = (Group::made(2), tempfile::tempdir().unwrap());
             let disk = Disk::of(&group.disks[1], u64::MAX / 4);
             group.dirs[1] = disk.dir(2, drop);
-            let (leader, _) = with_database(&group, 1, dir.path(), Opens::Never).await;
-            leader.initialize_all(1..=1).await;
-            write_kib(std::slice::from_ref(&leader), 4, 1).await;
-            let (joiner, rows) = with_database(&group, 2, dir.path(), Opens::Never).await;
-            leader.raft().trigger().snapshot().await.unwrap();
-            let built = leader
-                .raft()
-                .wait(None)
-                .metrics(|it| it.snapshot.is_some(), "built")
-                .await
-                .unwrap();
-            leader.raft().trigger().purge_log(built.snapshot.unwrap().index).await.unwrap();
-            leader.raft().wait(None).metrics(|it| it.purged.is_some(), "purged").await.unwrap();
-            leader.raft().add_learner(2, raft::BasicNode::default(), true).await.unwrap();
+            let (leader, joiner, rows) = join_from_copied_rows(&group, dir.path()).await;
             write(std::slice::from_ref(&leader), "row").await;
             joiner.sync().await.unwrap();
             assert_eq!(
@@ -84,6 +94,18 @@ macro_rules! copies {
                 })
                 .await;
             }
+        }
+
+        #[tokio::test(flavor = "multi_thread")]
+        async fn a_joiner_with_another_nodes_rows_writes_no_backup_once_the_program_opens_them() {
+            let (group, dir) = (Group::made(2), tempfile::tempdir().unwrap());
+            let (_leader, joiner, rows) = join_from_copied_rows(&group, dir.path()).await;
+            drop(joiner);
+            group.stop(2).await;
+            rows.database.unwrap().close();
+            let (joiner, _) = with_database(&group, 2, dir.path(), Opens::InSave).await;
+            assert!(matches!(joiner.backup(BACKUP).await, Err(ManagerError::Failed(_))));
+            assert!(group.disks[1].read_file(BACKUP.as_ref()).is_none());
         }
 
         #[tokio::test(flavor = "multi_thread")]
