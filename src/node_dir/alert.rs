@@ -160,8 +160,9 @@ impl fmt::Display for Alert {
             }
             Self::RowsUnopened => f.write_str(
                 "the program's `save` has opened no row, so no other node and no restore could read this node's \
-                 snapshot: keep the node's files, and change `save` to call RowKeys::save_rows, or if it writes no \
-                 sealed row, call RowKeys::trust_save",
+                 snapshot: keep the node's files, and add no node; change the program to call RowKeys::save_rows \
+                 and load_rows, and then make a backup on this node, which ends this problem; if `save` writes \
+                 no sealed row, call RowKeys::trust_save instead",
             ),
             Self::Healed { file } => write!(
                 f,

@@ -106,9 +106,10 @@ pub(crate) struct Restore {
     /// NODESEAL_DATA_DIR does not apply here.
     #[arg(long, value_name = "DIR", required_unless_present_any = ["verify", "info"])]
     pub(crate) data_dir: Option<PathBuf>,
-    /// The file for the restored store's new unlock key (0600), which must not exist; `-` for standard output.
+    /// The file for the restored store's new unlock key (0600); `-` for standard output.
     ///
-    /// Only that key opens the store. The backup's keys count as leaked, and the store has no recovery key.
+    /// The file must not exist, unless you repeat an interrupted restore. Only that key opens the store.
+    /// The backup's keys count as leaked, and the store has no recovery key.
     #[arg(long, value_name = "FILE|-", group = "keys", conflicts_with_all = ["verify", "info"])]
     pub(crate) to: Option<PathBuf>,
     /// Like --to, but runs this shell command with the new key on its standard input, and continues only if it succeeds.
