@@ -46,7 +46,8 @@ const READER_PAUSES: usize = 20;
 const SMALL: usize = 16 << 10;
 /// The number of consecutive refusals that races with other managers can explain.
 const OVERTAKEN: usize = 8;
-const REBUILDING: &str = "this node is rebuilding its rows after a leak, and applies nothing meanwhile, so wait, and do not restart it";
+const REBUILDING: &str = "this node is rebuilding its rows after a leak, and applies nothing meanwhile, so wait, \
+     and do not restart it";
 
 /// A manager of a cluster: the replica of a node, and the engine that feeds it.
 ///

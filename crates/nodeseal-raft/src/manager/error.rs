@@ -28,8 +28,9 @@ impl fmt::Display for ManagerError {
             Self::Refused(refusal) => refusal.fmt(f),
             Self::Failed(error) => error.fmt(f),
             Self::OutcomeUnknown => f.write_str(
-                "the outcome is unknown: there is no leader or no majority, the nodes are rebuilding their rows after a leak, \
-                 or this node is behind or was removed. Read the state on another manager before you retry",
+                "the outcome is unknown: there is no leader or no majority, the nodes are rebuilding their \
+                 rows after a leak, or this node is behind or was removed. Read the state on another manager \
+                 before you retry",
             ),
             Self::Keys(refusal) => refusal.fmt(f),
             Self::Migrating => f.write_str(
