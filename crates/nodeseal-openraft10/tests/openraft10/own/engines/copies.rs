@@ -17,6 +17,8 @@ macro_rules! copies {
         ) -> (Manager, Manager, Rows) {
             let (leader, _) = with_database(group, 1, dir, Opens::Never).await;
             leader.initialize_all(1..=1).await;
+            // A start would replace a snapshot without the cluster's keys.
+            leader.maintain().await.unwrap();
             write_kib(std::slice::from_ref(&leader), 4, 1).await;
             let (joiner, rows) = with_database(group, 2, dir, Opens::Never).await;
             leader.raft().trigger().snapshot().await.unwrap();
