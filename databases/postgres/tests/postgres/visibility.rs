@@ -35,7 +35,7 @@ async fn row_level_security_fails_a_scan_unless_its_role_sees_all() {
     // A tenant's `put` is subject to the policies too.
     site.run("CREATE POLICY all_rows ON tenants USING (true)").await;
     assert!(keeper.create_tenant("globex").await.unwrap());
-    app.tenant("globex").put("secrets", "100", b"").await.unwrap();
+    app.tenant("globex").put("secrets", "-1", b"").await.unwrap();
     assert_eq!(sql_state(keeper.tenant("globex").put("secrets", "301", b"").await), "42501");
     site.run("DROP POLICY all_rows ON tenants").await;
 
