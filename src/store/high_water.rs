@@ -3,7 +3,7 @@
 //! A log truncated at a change boundary still ends with a valid state cell, so only the high-water
 //! mark reveals the loss. The mark is written after a change is durable and is not synced itself.
 //! It therefore costs no fsync and is never ahead of the log, but it may lag by a few seconds after
-//! a power cut.
+//! a power cut, and for as long as a copy-on-write file system is full.
 //!
 //! `store.high-water` has two 512-byte sectors that are written alternately, so one is always
 //! intact. Each holds the sequence number in a 57-byte cell (table `nodeseal/high-water`, empty
@@ -121,8 +121,10 @@ impl HighWater {
         let cell = Self::seal(cells, sequence)?;
         let place = if self.second { 512 } else { 0 };
         let written = self.file.write_all_at(cell.bytes(), place);
+        written.map_err(|e| Error::io("write", &self.path, e))?;
+        // Only now, because a failed write may have torn its sector, and the other must stay intact.
         self.second = !self.second;
-        written.map_err(|e| Error::io("write", &self.path, e))
+        Ok(())
     }
 
     /// Writes both sectors, one after the other, and makes each durable.

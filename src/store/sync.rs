@@ -155,9 +155,11 @@ impl Inner {
     pub(super) fn note_durable(&self, synced: &mut Synced, sequence: u64) -> Result<()> {
         synced.sequence = sequence;
         self.view.set_durable(sequence);
-        match &mut synced.high_water {
-            Some(high_water) => high_water.write(&self.cells, sequence),
-            None => Ok(()),
+        let Some(high_water) = &mut synced.high_water else { return Ok(()) };
+        match high_water.write(&self.cells, sequence) {
+            // A copy-on-write file system needs space even to overwrite. Here the mark may lag.
+            Err(Error::Io { source, .. }) if fs::is_full(&source) => Ok(()),
+            written => written,
         }
     }
 
