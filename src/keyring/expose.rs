@@ -61,7 +61,7 @@ impl Shared {
                 let held = quiet.iter().find(|(id, _)| *id == found.id);
                 found.fence = held.map(|(_, quiet)| quiet.fence());
             }
-            refuse_unfenced(&writer, &set)?;
+            refuse_unfenced(&writer, &set, |id| open.iter().any(|it| it.0 == id))?;
             self.write(&mut writer, set)?;
         }
         self.followers().changed();
@@ -116,11 +116,18 @@ fn unless_poisoned<T>(result: Result<T>) -> Result<Option<T>> {
     }
 }
 
-/// Refuses if a store would be left out that the caller did not name.
-fn refuse_unfenced(writer: &KeyFileWriter, set: &KeySet) -> Result<()> {
+/// Refuses if a store would be left out that the caller did not name. One that `is_open` was left out for its poison.
+fn refuse_unfenced(
+    writer: &KeyFileWriter,
+    set: &KeySet,
+    is_open: impl Fn(KeyspaceId) -> bool,
+) -> Result<()> {
     let left_out = set.keyspaces.iter().filter(|(name, found)| {
         found.owner != Owner::Caller && found.fence.is_none() && !writer.unfenced.contains(*name)
     });
+    if left_out.clone().any(|(_, found)| is_open(found.id)) {
+        return Err(Error::Poisoned);
+    }
     let names: Vec<String> = left_out.map(|(name, _)| name.clone()).collect();
     if names.is_empty() { Ok(()) } else { Err(Misuse::Unfenced(names).into()) }
 }

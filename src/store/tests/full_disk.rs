@@ -361,3 +361,31 @@ fn a_half_prepared_segment_keeps_its_space_when_it_is_needed_at_once() {
     });
     assert!(size(&fs.disk, Path::new(NEXT)) >= 2 * RESERVE);
 }
+
+/// On a copy-on-write file system, even overwriting the mark needs space.
+#[test]
+fn a_high_water_mark_without_space_lags_but_no_dek_is_dropped_over_it() {
+    for (kind, error) in [(FULL, None), (BROKEN, Some(BROKEN))] {
+        let (fs, keyring, store) = Faulty::fresh();
+        fs.rule(move |op, path| (op == "write" && path.ends_with(".high-water")).then_some(kind));
+        assert_eq!(io_kind(store.apply(entries(1..=1, 1))), error);
+        assert_eq!(store.apply(entries(2..=2, 1)).is_ok(), error.is_none());
+        if error.is_none() {
+            let _ = keyring.rotate_dek(Reason::Requested).unwrap();
+            assert!(store.rotation().run(|_| core::ops::ControlFlow::Continue(())).is_err());
+            drop((store, keyring));
+            let up = Faulty::new(&fs.disk.after_power_cut(Loss::Dropped, 0));
+            assert_eq!(up.open(options()).unwrap().state().last.index, 2);
+        }
+    }
+}
+
+#[test]
+fn a_leak_beside_a_poisoned_store_does_not_call_that_store_closed() {
+    let (fs, keyring, store) = Faulty::fresh();
+    fs.fail("sync", ".wal", 0, BROKEN);
+    assert_eq!(io_kind(store.apply(entries(1..=1, 1))), Some(BROKEN));
+    assert!(matches!(keyring.rotate_dek(Reason::Leaked), Err(Error::Poisoned)));
+    keyring.allow_unfenced(NAME).unwrap();
+    assert_eq!(keyring.rotate_dek(Reason::Leaked).unwrap(), crate::key::RotateDek::Rotated);
+}
