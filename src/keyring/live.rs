@@ -1,8 +1,8 @@
 //! The DEKs that a keyring's handles share while it is open.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, TryLockError, Weak};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, TryLockError, Weak};
 use std::time::Instant;
 
 use super::striped::Striped;
@@ -252,15 +252,19 @@ impl Live {
 
 /// Set by the first write that fails; nothing is written or sealed after that.
 #[derive(Default)]
-pub(super) struct Poison(AtomicBool);
+pub(super) struct Poison(OnceLock<String>);
 
 impl Poison {
-    pub(super) fn set(&self) {
-        self.0.store(true, Ordering::Release);
+    pub(super) fn set(&self, cause: &dyn ToString) {
+        self.0.get_or_init(|| cause.to_string());
+    }
+
+    pub(super) fn cause(&self) -> Option<&str> {
+        self.0.get().map(String::as_str)
     }
 
     pub(super) fn is_set(&self) -> bool {
-        self.0.load(Ordering::Acquire)
+        self.cause().is_some()
     }
 }
 

@@ -23,6 +23,14 @@ pub(crate) struct Vitals {
 }
 
 impl Store {
+    /// Returns the error that has poisoned the store or its keyring. It is public for `nodeseal-raft`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn first_failure(&self) -> Option<&str> {
+        let own = self.inner.failure.get().map(String::as_str);
+        own.or_else(|| self.keyring().shared().first_failure())
+    }
+
     /// Returns the vitals without waiting for the disk.
     pub(crate) fn vitals(&self) -> Vitals {
         let (inner, stats) = (&self.inner, self.stats());
