@@ -6,11 +6,12 @@ use std::time::Duration;
 use nodeseal::keyring::{Way, WayError};
 use nodeseal::{Identity, NodeDir};
 use nodeseal_openraft10::{Network, config, unlock};
+use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
 
 use crate::authority::node_name;
 use crate::peers::Manager;
-use crate::revoked::{ALL_NODES, Revoked, merge};
+use crate::revoked::{ALL_NODES, Cutoffs, Revoked, merge};
 use crate::rows::{Command, Rows};
 use crate::tls::{Credentials, Tls};
 use crate::{Result, files, log};
@@ -95,6 +96,8 @@ impl Node {
         loop {
             // A crash can come between the attachment's replacement and the revocation. A removed node is refused.
             let _ = self.tls.revoked.admit(&self.tls.credentials().holder);
+            // This saves what a full disk has kept out of the file.
+            let _ = block_in_place(|| self.tls.revoked.add(&Cutoffs::new()));
             let (own, mut shared) = (self.tls.revoked.cutoffs(), self.rows.lock().cutoffs.clone());
             if merge(&mut shared, &own) {
                 let _ = self.write(Command::Revoke(own)).await;

@@ -24,11 +24,17 @@ pub(crate) const ALL_NODES: &str = "node";
 /// The cutoffs are in the raft log, and also in a file: right after a start, the state may lack the latest entries.
 #[derive(Clone)]
 pub(crate) struct Revoked {
-    /// The files that keep them. One that can be written is enough.
-    paths: Arc<Mutex<Vec<PathBuf>>>,
+    files: Arc<Mutex<Files>>,
     /// Without such a file, they are kept in memory.
     may_forget: bool,
     cutoffs: watch::Sender<Cutoffs>,
+}
+
+struct Files {
+    /// The files that keep the cutoffs. One that can be written is enough.
+    paths: Vec<PathBuf>,
+    /// They lack a cutoff that already holds.
+    are_behind: bool,
 }
 
 impl Revoked {
@@ -38,7 +44,7 @@ impl Revoked {
             merge(&mut cutoffs, &read(path)?);
         }
         Ok(Self {
-            paths: Arc::new(Mutex::new(paths)),
+            files: Arc::new(Mutex::new(Files { paths, are_behind: false })),
             may_forget: false,
             cutoffs: watch::Sender::new(cutoffs),
         })
@@ -61,19 +67,32 @@ impl Revoked {
         self.cutoffs.borrow().clone()
     }
 
-    /// Adds cutoffs, and returns once they are durable. It blocks.
+    /// Adds cutoffs from the raft log. They hold at once, and if they cannot be saved, the next [`Revoked::add`] tries again.
+    /// An error would stop raft, as on a full disk. It blocks.
+    pub(crate) fn adopt(&self, more: &Cutoffs) {
+        let mut kept = self.files.lock().unwrap_or_else(PoisonError::into_inner);
+        kept.are_behind |= self.cutoffs.send_if_modified(|all| merge(all, more));
+        drop(kept);
+        let _ = self.add(&Cutoffs::new());
+    }
+
+    /// Adds cutoffs, and returns once all are durable. It blocks.
     pub(crate) fn add(&self, more: &Cutoffs) -> Result {
-        let paths = self.paths.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.files.lock().unwrap_or_else(PoisonError::into_inner);
         let mut all = self.cutoffs();
-        if merge(&mut all, more) {
+        if merge(&mut all, more) || kept.are_behind {
             let text = String::from_iter(all.iter().map(|(name, at)| format!("{name} {at}\n")));
-            let saved =
-                paths.iter().map(|path| files::replace(path, text.as_bytes())).reduce(Result::or);
+            let saved = kept
+                .paths
+                .iter()
+                .map(|path| files::replace(path, text.as_bytes()))
+                .reduce(Result::or);
             if !self.may_forget {
                 saved.ok_or(
                     "set HOME to a writable directory, for the list of revoked certificates",
                 )??;
             }
+            kept.are_behind = false;
             self.cutoffs.send_replace(all);
         }
         Ok(())

@@ -87,7 +87,7 @@ impl Application for Rows {
             match command {
                 Command::Put(key, value) => drop(self.lock().values.insert(key, value)),
                 Command::Revoke(cutoffs) => {
-                    self.revoked.add(&cutoffs).map_err(io::Error::other)?;
+                    self.revoked.adopt(&cutoffs);
                     merge(&mut self.lock().cutoffs, &cutoffs);
                 }
                 Command::Keys(_) => {} // the wrapper keeps these to itself
@@ -121,7 +121,7 @@ impl Application for Rows {
                 .or(Err("the snapshot has an unknown format")),
         };
         let state = state.map_err(io::Error::other)?;
-        self.revoked.add(&state.cutoffs).map_err(io::Error::other)?;
+        self.revoked.adopt(&state.cutoffs);
         *self.lock() = state;
         Ok(())
     }
@@ -139,5 +139,26 @@ mod tests {
             Rows::save(State { values, cutoffs: Cutoffs::new() }, &mut bytes).unwrap();
             assert!(postcard::from_bytes::<(BTreeMap<String, String>, Cutoffs)>(&bytes).is_err());
         }
+    }
+
+    #[test]
+    fn a_revocation_holds_while_its_file_cannot_be_written_and_is_saved_later() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("absent/revoked");
+        let revoked = Revoked::open([path.clone()]).unwrap();
+        let mut rows = Rows::new(revoked.clone());
+        let [one, two] = [("node-2", 7), ("node-3", 9)].map(|(name, at)| (name.to_owned(), at));
+        rows.apply(vec![(1, Command::Revoke([one.clone()].into()))], 1).unwrap();
+        let mut snapshot = Vec::new();
+        let state = State { cutoffs: [two.clone()].into(), ..State::default() };
+        Rows::save(state, &mut snapshot).unwrap();
+        rows.load(&mut &snapshot[..], 2).unwrap();
+        let both = Cutoffs::from([one, two]);
+        assert_eq!(revoked.cutoffs(), both);
+
+        assert!(revoked.add(&both).is_err(), "nothing is durable yet");
+        std::fs::create_dir(path.parent().unwrap()).unwrap();
+        revoked.add(&Cutoffs::new()).unwrap();
+        assert_eq!(Revoked::open([path]).unwrap().cutoffs(), both);
     }
 }
