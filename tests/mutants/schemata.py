@@ -15,12 +15,18 @@ ROOT = Path(__file__).resolve().parents[2]
 WORK = ROOT / "target" / "mutants"
 TREE = WORK / "tree"
 MODULES = [
-    *(f"src/{name}" for name in ["audit", "audit_file", "data_keys", "delivery", "fs/lenient", "key", "keyring", "seal",
-                                 "store", "wal"]),
-    *(f"src/cluster/{name}" for name in ["apply", "backup/guard", "leak", "notes", "procedure"]),
+    *(f"src/{name}" for name in ["audit", "audit_file", "data_keys", "delivery", "fs/lenient", "key", "keyring",
+                                 "node_dir", "seal", "store", "wal"]),
+    *(f"src/cluster/{name}" for name in ["apply", "backup/guard", "leak", "notes", "procedure", "recovery"]),
     *(f"src/cluster/replica/{name}" for name in ["application", "backup", "duties", "leak", "procedure", "upkeep"]),
-    *(f"crates/nodeseal-raft/src/{name}" for name in ["format/parts", "json", "machine", "manager/keys", "manager/members"]),
-    *(f"crates/nodeseal-openraft{ten}/src/{name}" for ten in ["", "10"] for name in ["restore", "with_keys"]),
+    *(f"crates/nodeseal-raft/src/{name}" for name in ["export", "guard", "import", "json", "machine", "manager",
+                                                      "network_context", "survivor"]),
+    *(f"crates/nodeseal-raft/src/format/{name}" for name in ["encoding", "parts", "shape"]),
+    *(f"crates/nodeseal-raft/src/log/{name}" for name in ["pace", "recent", "types"]),
+    *(f"crates/nodeseal-raft/src/threads/{name}" for name in ["appends", "budget", "shortages", "signals"]),
+    *(f"crates/nodeseal-openraft{ten}/src/{name}" for ten in ["", "10"]
+      for name in ["export", "import", "manager/node", "restore", "with_keys"]),
+    "crates/nodeseal-openraft10/src/network",
     *(f"crates/nodeseal-cli/src/{name}" for name in ["cluster/backup", "cluster/keys", "cluster/owner",
                                                      "cluster/undeclared", "new_key", "spare"]),
 ]
