@@ -38,7 +38,9 @@ mod tests;
 mod whole_file;
 
 use crate::error::Error;
-pub(crate) use cause::{is_bad_medium, is_exhausted, is_full, lacks_descriptor, lacks_means};
+#[doc(hidden)]
+pub use cause::is_full;
+pub(crate) use cause::{is_bad_medium, is_exhausted, lacks_descriptor, lacks_means};
 pub(crate) use closing::{Closing, outlast};
 pub(crate) use lenient::Lenient;
 pub use litter::is_litter;

@@ -2,8 +2,11 @@
 
 use std::io;
 
-/// Returns `true` if a write failed because it did not fit, and so may fit once there is space.
-pub(crate) fn is_full(error: &io::Error) -> bool {
+/// Returns `true` if a write failed because it did not fit, and so may fit once there is space. It is public for
+/// `nodeseal-raft`.
+#[doc(hidden)]
+#[must_use]
+pub fn is_full(error: &io::Error) -> bool {
     use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
     matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge)
 }

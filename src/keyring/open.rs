@@ -1,7 +1,6 @@
 //! Opening and unlocking a key file.
 
 use core::fmt;
-use std::io::ErrorKind;
 use std::sync::Arc;
 
 use super::format::{Header, KeyFile, Slots};
@@ -429,10 +428,7 @@ fn settle(location: &Location, bytes: &SecretBytes) -> Result<()> {
     let path = location.file();
     match fs::replace(&*location.fs, &path, bytes.expose()) {
         // On a full disk nothing is sealed either, but existing data can still be opened.
-        Err(Error::Io { path: at, source, .. })
-            if at != location.dir
-                && matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) =>
-        {
+        Err(Error::Io { path: at, source, .. }) if at != location.dir && fs::is_full(&source) => {
             let file = location.fs.at(&path).open_read()?;
             file.at(&path).sync()?;
             location.fs.at(&location.dir).sync_dir()

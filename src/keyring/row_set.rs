@@ -31,6 +31,9 @@ pub(super) struct Ring {
     pub(super) leak: u64,
 }
 
+/// Repeats a step for as long as it fails for a shortage, and returns `true` once it has succeeded.
+pub(super) type Repeat = dyn Fn(&mut dyn FnMut() -> crate::Result<()>) -> bool + Send + Sync;
+
 /// The row keys as they were last written, and what is known of their use.
 pub(crate) struct Keeper {
     ring: RwLock<Arc<Ring>>,
@@ -39,8 +42,8 @@ pub(crate) struct Keeper {
     pub(super) holds: Mutex<Vec<Weak<Ring>>>,
     /// The time and the cause of the failure to make the active DEK's key.
     pub(super) failure: Mutex<Option<(Instant, String)>>,
-    /// The free bytes that a rebuild waits for, each with a directory on that disk.
-    pub(super) lacks: Mutex<Vec<(u64, PathBuf)>>,
+    /// A manager's way to wait out a shortage.
+    pub(super) repeat: Mutex<Option<Arc<Repeat>>>,
     /// The directories of the databases.
     pub(super) dirs: Mutex<BTreeSet<PathBuf>>,
     /// The program has called `RowKeys::trust_save`.
@@ -89,9 +92,9 @@ impl Ring {
 
 impl Keeper {
     pub(super) fn new(set: &KeySet) -> Self {
-        let (is_managed, holds, failure, lacks, dirs, trusts_save) = Default::default();
+        let (is_managed, holds, failure, repeat, dirs, trusts_save) = Default::default();
         let ring = RwLock::new(Arc::new(Ring::of(set)));
-        Self { ring, is_managed, holds, failure, lacks, dirs, trusts_save }
+        Self { ring, is_managed, holds, failure, repeat, dirs, trusts_save }
     }
 
     /// Lets the keys in `set` take effect, once it is durable.
@@ -116,11 +119,6 @@ impl Keeper {
     #[cfg(feature = "cluster")]
     pub(crate) fn dirs(&self) -> BTreeSet<PathBuf> {
         lock(&self.dirs).clone()
-    }
-
-    #[cfg(feature = "cluster")]
-    pub(crate) fn lacks(&self) -> Vec<(u64, PathBuf)> {
-        lock(&self.lacks).clone()
     }
 
     /// Returns `true` if the rows are to be rebuilt.

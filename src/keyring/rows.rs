@@ -99,7 +99,7 @@ impl RowKeys {
         let current = keeper.ring().current();
         let key = match current {
             Some(key) => key,
-            None => self.shared.upgrade().ok_or(CLOSED)?.renew_row_key()?,
+            None => self.shared.upgrade().ok_or(CLOSED)?.await_row_key()?,
         };
         Ok((key.id, key.bytes))
     }

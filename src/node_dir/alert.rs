@@ -94,6 +94,9 @@ pub enum Alert {
     /// This node's types do not read what the leader has sent, so it has refused that. It stays behind until it runs a
     /// program that reads those entries.
     EntriesRefused(io::Error),
+    /// This node leads, and has applied none of its open entries for 30 seconds, so the cluster takes no write. The error
+    /// names a rebuild of the rows, or on the adapter's `Network`, each member's last refusal or transport error.
+    WritesStuck(io::Error),
     /// This node led, but its disk was much slower than a majority's, so it has asked another node to take over.
     DiskSlow,
     /// The key file could not take a new [row key](crate::keyring::RowKeys), so rows are sealed under an earlier one.
@@ -152,6 +155,10 @@ impl fmt::Display for Alert {
                 f,
                 "this node refuses what the leader sends, so run the leader's version of the program here: {error}"
             ),
+            Self::WritesStuck(error) => write!(
+                f,
+                "this node leads, but has applied none of its entries for 30 seconds, so no write succeeds: {error}"
+            ),
             Self::DiskSlow => f.write_str(
                 "this node's disk is much slower than the others', so it hands the lead over: check the disk",
             ),
@@ -185,6 +192,7 @@ impl std::error::Error for Alert {
             Self::Maintenance(error)
             | Self::Stopped(error)
             | Self::Shortage(error)
+            | Self::WritesStuck(error)
             | Self::OldRowKey(error)
             | Self::EntriesRefused(error) => error.source(),
             Self::Exposed { .. }

@@ -18,10 +18,11 @@ use super::problem::Problem;
 /// | `write_failed` | the log or the key file is [poisoned](crate::Error::Poisoned) | needs a restart |
 /// | `closed` | the node is locked, starting or stopped | not [ready](Health::is_ready) |
 /// | `shortage` | [`Alert::Shortage`] | not ready |
-/// | `stalled` | a write, an fsync or raft has been held up for 30 seconds | not ready |
+/// | `stalled` | raft has not answered for five seconds, or a write or an fsync for 30 | not ready |
 /// | `no_leader` | a manager knows no leader, as in an election; or for three election timeouts, it has not heard from its leader, or as the leader from a majority | not ready |
 /// | `entries_refused` | [`Alert::EntriesRefused`] | not ready |
 /// | `catching_up` | a manager has not yet applied what the cluster had committed at its start | not ready |
+/// | `writes_stuck` | [`Alert::WritesStuck`] | none |
 /// | `disk_full` | a call of the log has found the disk full, and nothing was written since | none |
 /// | `autolock_off` | [`Alert::Unlocked`] | none |
 /// | `provider_failed` | [`Alert::Waiting`] or [`Alert::Drill`] | none |
@@ -46,6 +47,7 @@ use super::problem::Problem;
 ///
 /// [`Alert::Stopped`]: crate::Alert::Stopped
 /// [`Alert::Shortage`]: crate::Alert::Shortage
+/// [`Alert::WritesStuck`]: crate::Alert::WritesStuck
 /// [`Alert::OldRowKey`]: crate::Alert::OldRowKey
 /// [`Alert::RowsUnopened`]: crate::Alert::RowsUnopened
 /// [`Alert::EntriesRefused`]: crate::Alert::EntriesRefused

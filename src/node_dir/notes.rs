@@ -48,22 +48,16 @@ impl NodeDir {
         });
     }
 
-    /// Records the alerts for a shortage and for refused entries, while they last. It is public for `nodeseal-raft`.
+    /// Records which of the alerts that last only as long as their causes are due now. It is public for `nodeseal-raft`.
     #[doc(hidden)]
-    pub fn note_hindrances(&self, shortage: Option<&Alert>, refusal: Option<&Alert>) {
+    pub fn note_lasting(&self, alerts: &[Option<Alert>]) {
+        let find = |is: fn(&&Alert) -> bool| alerts.iter().flatten().find(is);
         self.note(|record| {
-            record.set(Problem::Shortage, shortage);
-            record.set(Problem::EntriesRefused, refusal);
-        });
-    }
-
-    /// Records the alerts for an old row key and for a `save` that opens no row, while they last. It is public for
-    /// `nodeseal-raft`.
-    #[doc(hidden)]
-    pub fn note_rows(&self, old_key: Option<&Alert>, unopened: Option<&Alert>) {
-        self.note(|record| {
-            record.set(Problem::OldRowKey, old_key);
-            record.set(Problem::RowsUnopened, unopened);
+            record.set(Problem::Shortage, find(|it| matches!(it, Alert::Shortage(_))));
+            record.set(Problem::EntriesRefused, find(|it| matches!(it, Alert::EntriesRefused(_))));
+            record.set(Problem::WritesStuck, find(|it| matches!(it, Alert::WritesStuck(_))));
+            record.set(Problem::OldRowKey, find(|it| matches!(it, Alert::OldRowKey(_))));
+            record.set(Problem::RowsUnopened, find(|it| matches!(it, Alert::RowsUnopened)));
         });
     }
 
@@ -93,7 +87,7 @@ impl NodeDir {
             record.manager = Some(ManagerLook::default());
             record.set(Problem::RaftStopped, death);
         });
-        self.note_hindrances(None, None);
+        self.note_lasting(&[]);
     }
 
     pub(super) fn record(&self) -> MutexGuard<'_, Record> {

@@ -1,6 +1,6 @@
 //! The things that can be wrong with a node, and what each means for its probes.
 
-/// A kind of problem. The gravest comes first, and each one before `DiskFull` keeps the node from taking requests.
+/// A kind of problem. The gravest comes first, and each one before `WritesStuck` keeps the node from taking requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Problem {
     RaftStopped,
@@ -11,6 +11,7 @@ pub(super) enum Problem {
     NoLeader,
     EntriesRefused,
     CatchingUp,
+    WritesStuck,
     DiskFull,
     AutolockOff,
     ProviderFailed,
@@ -26,7 +27,7 @@ pub(super) enum Problem {
 
 impl Problem {
     /// Each kind with its label, in the order of the variants.
-    pub(super) const ALL: [(Self, &str); 19] = [
+    pub(super) const ALL: [(Self, &str); 20] = [
         (Self::RaftStopped, "raft_stopped"),
         (Self::WriteFailed, "write_failed"),
         (Self::Closed, "closed"),
@@ -35,6 +36,7 @@ impl Problem {
         (Self::NoLeader, "no_leader"),
         (Self::EntriesRefused, "entries_refused"),
         (Self::CatchingUp, "catching_up"),
+        (Self::WritesStuck, "writes_stuck"),
         (Self::DiskFull, "disk_full"),
         (Self::AutolockOff, "autolock_off"),
         (Self::ProviderFailed, "provider_failed"),
@@ -57,6 +59,6 @@ impl Problem {
     }
 
     pub(super) const fn prevents_requests(self) -> bool {
-        (self as usize) < Self::DiskFull as usize
+        (self as usize) < Self::WritesStuck as usize
     }
 }

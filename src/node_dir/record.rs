@@ -10,8 +10,8 @@ use crate::store::{Handles, Vitals};
 use crate::time::Time;
 
 const CLOSED: &str = "the node is locked, starting or stopped";
-const STALLED: &str =
-    "the node has been held up for 30 seconds: check its disk, unless it is declaring a leak";
+const STALLED: &str = "raft has not answered for five seconds, or the disk for 30: check this node's disk, unless it is \
+     declaring a leak";
 const NO_LEADER: &str = "this node hears from no leader, or leads without a majority: start and unlock a \
      majority of the nodes, and check the network, that this node is a member, and that its directory is no \
      older copy";
@@ -158,8 +158,10 @@ impl Record {
         let (leader, duties) =
             (manager.and_then(|it| it.has_leader), manager.and_then(|it| it.duties.as_ref()));
         let is_running = open.is_some() && (manager.is_none() || leader.is_some());
-        let times = [open.map(|it| it.moved_at), leader.map(|it| it.0), duties.map(|it| it.0)];
-        let is_stalled = times.iter().flatten().any(|at| at.elapsed() >= patience);
+        let times = [open.map(|it| it.moved_at), duties.map(|it| it.0)];
+        // Raft's answer expires sooner, because another node may lead by then.
+        let is_stalled = times.iter().flatten().any(|at| at.elapsed() >= patience)
+            || leader.is_some_and(|(at, _)| at.elapsed() >= patience / 6);
         let is_poisoned = |look: &Look| look.keys.poisoned || look.vitals.is_poisoned;
         let is_catching_up =
             leader.is_some_and(|(_, has)| has) && manager.is_some_and(|it| it.is_catching_up);

@@ -18,7 +18,8 @@ impl RowKeys {
     /// Seals `value` as the row `row` of `table`. Call it only from an application's `apply` and `load`.
     ///
     /// The first call under a new DEK writes the key file. If that fails, it seals under the newest key that is not
-    /// exposed, and a manager from `open_with` raises [`Alert::OldRowKey`](crate::Alert::OldRowKey). The key file has
+    /// exposed, and a manager from `open_with` raises [`Alert::OldRowKey`](crate::Alert::OldRowKey). If there is
+    /// none, as for a node's first row, the call waits for disk space or a descriptor while that manager runs. The key file has
     /// room for 3,840 keys, and for 256 more after leaks.
     ///
     /// # Errors

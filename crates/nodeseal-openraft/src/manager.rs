@@ -14,7 +14,7 @@ use nodeseal::grant::{Assignment, NodeProgress};
 use nodeseal::id::NodeId;
 use nodeseal_raft::machine::AsyncReplica;
 use nodeseal_raft::manager::{Manager as Shared, ManagerError};
-use openraft::{Raft, RaftTypeConfig};
+use openraft::{AsyncRuntime, Raft, RaftTypeConfig};
 
 mod engine;
 mod node;
@@ -67,7 +67,8 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     #[doc(hidden)]
     #[must_use]
     pub fn new(raft: Raft<C>, replica: AsyncReplica, network: F) -> Self {
-        replica.manage_log(raft.metrics().borrow().id.clone());
+        let me = raft.metrics().borrow().id.clone();
+        replica.manage_log(me, |time| Box::pin(C::AsyncRuntime::sleep(time)));
         Self { shared: Shared::new(Openraft { raft, network }, replica) }
     }
 

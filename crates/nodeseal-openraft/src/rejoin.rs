@@ -43,8 +43,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// ```
 ///
 /// The other nodes must form a majority: they elect a new leader when this one appears. They also
-/// must have a snapshot that is newer than that election, and have purged entries. openraft does
-/// both as its configuration says, or at once on the leader's `trigger().snapshot()` and
+/// must have a snapshot that is newer than that election, and have purged entries. A leader from
+/// [`Manager::open`](crate::Manager::open) or `open_with` does both by itself. On any other, call `trigger().snapshot()` and
 /// `trigger().purge_log(u64::MAX)`. Without such a majority, see
 /// [`accept_loss`](crate::accept_loss).
 ///

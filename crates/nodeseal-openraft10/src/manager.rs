@@ -15,6 +15,7 @@ use nodeseal::id::NodeId;
 use nodeseal_raft::machine::AsyncReplica;
 use nodeseal_raft::manager::{Consensus, Manager as Shared, ManagerError};
 use openraft::storage::RaftStateMachine;
+use openraft::type_config::TypeConfigExt;
 use openraft::{Raft, RaftTypeConfig};
 
 use crate::{Snapshots, StateMachine};
@@ -68,13 +69,13 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     #[doc(hidden)]
     #[must_use]
     pub fn new(raft: Raft<C, S>, replica: AsyncReplica, network: F) -> Self {
-        replica.manage_log(raft.node_id().clone());
+        replica.manage_log(raft.node_id().clone(), |time| Box::pin(C::sleep(time)));
         Self { shared: Shared::new(Openraft { raft, network }, replica) }
     }
 
     #[cfg(feature = "network")]
-    pub(crate) fn wire(&self) -> io::Result<nodeseal_raft::Wire> {
-        self.shared.replica().wire()
+    pub(crate) fn network_context(&self) -> io::Result<crate::NetworkContext> {
+        self.shared.replica().network_context()
     }
 
     /// Sets how long a call waits for the outcome of a command. See [`Shared::with_deadline`].

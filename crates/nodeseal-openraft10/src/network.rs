@@ -7,13 +7,14 @@ mod link;
 mod message;
 mod running;
 mod server;
+mod snapshot;
 mod transport;
 
 use core::fmt;
 use std::io;
 use std::sync::Arc;
 
-use nodeseal_raft::Wire;
+use nodeseal_raft::NetworkContext;
 use nodeseal_raft::machine::{ClusterCommand, ClusterOutcome};
 use openraft::network::RaftNetworkFactory;
 
@@ -27,11 +28,14 @@ pub use transport::Transport;
 
 use crate::{Forward, Types};
 
-/// openraft's network on your [`Transport`], for [`Manager::open_with`](crate::Manager::open_with) or another start. The other
+/// openraft's network on your [`Transport`], for [`Manager::open_with`](crate::Manager::open_with) or [`Manager::open`](crate::Manager::open). The other
 /// nodes pass its requests to [`Manager::answer`](crate::Manager::answer).
 ///
 /// It forwards key commands, asks for pre-votes, hands the lead over, and sends long entries and snapshots in pieces that
-/// leave room for heartbeats. Entries travel as the log stores them, so a node refuses one that its types would misread.
+/// leave room for heartbeats. A snapshot's transfer continues where it was after a silence of up to 20 seconds. Entries travel
+/// as the log stores them, so a node refuses one that its types would misread.
+///
+/// A type that wraps it must pass [`Forward::for_node`] on.
 ///
 /// # Examples
 ///
@@ -45,13 +49,13 @@ use crate::{Forward, Types};
 /// ```
 pub struct Network<T> {
     transport: Arc<T>,
-    wire: Wire,
+    context: Option<NetworkContext>,
 }
 
 impl<T> Network<T> {
     /// Creates a network. [`Network`] has an example.
     pub fn new(transport: T) -> Self {
-        Self { transport: Arc::new(transport), wire: Wire::default() }
+        Self { transport: Arc::new(transport), context: None }
     }
 
     fn client<C: Types>(&self, to: C::NodeId, node: C::Node, sends_log: bool) -> Client<C, T>
@@ -59,7 +63,7 @@ impl<T> Network<T> {
         T: Transport<C>,
     {
         let link = Link::new(Arc::clone(&self.transport), to, node);
-        Client { link, wire: self.wire.clone(), sends_log }
+        Client { link, context: self.context.clone(), sends_log, sending: None }
     }
 }
 
@@ -85,14 +89,15 @@ impl<C: Types, T: Transport<C>> Forward<C> for Network<T> {
         self.client::<C>(leader, node, false).forward(command).await
     }
 
-    fn for_node(self, wire: Wire) -> Self {
-        Self { wire, ..self }
+    fn for_node(self, context: NetworkContext) -> Self {
+        context.note_bound();
+        Self { context: Some(context), ..self }
     }
 }
 
 impl<T> Clone for Network<T> {
     fn clone(&self) -> Self {
-        Self { transport: Arc::clone(&self.transport), wire: self.wire.clone() }
+        Self { transport: Arc::clone(&self.transport), context: self.context.clone() }
     }
 }
 

@@ -19,6 +19,7 @@ use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 
 use nodeseal::cluster::{Cluster, Engine, Replica};
+use nodeseal::fs::is_full;
 use nodeseal::secret::SecretBytes;
 use nodeseal::store::Change;
 use nodeseal::{Error, Store};
@@ -33,7 +34,6 @@ pub use crate::command::{ClusterCommand, ClusterOutcome};
 use crate::diverged::diverged;
 use crate::format::{Entry, LogId, Membership, Payload, SnapshotMeta};
 use crate::snapshot::Check;
-use crate::threads::is_full;
 use crate::{Data, Log, NodeId, Snapshot, SnapshotReader, Snapshots, Transfer};
 
 /// Starts a new audit file on a stopped node, replacing one that is corrupted, missing, or ahead of
@@ -284,14 +284,14 @@ impl<N: NodeId, M: Data> SnapshotBuilder<N, M> {
     pub async fn build(self) -> io::Result<Snapshot<N, M>> {
         let Self { replica, snapshots, covers, write } = self;
         let write = write.into_inner().unwrap_or_else(PoisonError::into_inner);
-        if !replica.puts_off_snapshots() {
+        if !replica.shortages().puts_off_snapshots() {
             let built = async {
-                let _work = replica.space().work();
+                let _work = replica.budget().work();
                 replica.note_audit().await?;
                 snapshots.build_with_change(&covers, write).await
             };
             match built.await {
-                Err(error) if is_full(&error) => replica.put_off_snapshots(true),
+                Err(error) if is_full(&error) => replica.shortages().put_off_snapshots(),
                 Err(error) if replica.store().is_shortage(&error) => {}
                 built => return built,
             }

@@ -6,10 +6,12 @@ mod behind;
 mod bound;
 mod consensus;
 mod error;
+mod hand_over;
 mod keys;
 mod members;
 mod own;
 mod slow_disk;
+mod standstill;
 mod timer;
 
 use core::future::Future;
@@ -24,7 +26,7 @@ use nodeseal::cluster::{Outcome, Request, Unopened};
 
 pub use consensus::{Consensus, Written};
 #[doc(hidden)]
-pub use consensus::{Marks, silence_limit};
+pub use consensus::{Marks, Progress, Terms, silence_limit};
 pub use error::ManagerError;
 use members::Members;
 
@@ -123,6 +125,17 @@ impl<E> Manager<E> {
     #[must_use]
     pub fn keyring(&self) -> &Keyring {
         self.replica.store().keyring()
+    }
+
+    /// Adds the I/O error after which the store or the key file takes no write. Later calls only say that there was one.
+    fn with_first_failure(&self, error: io::Error) -> io::Error {
+        match self.replica.store().first_failure() {
+            Some(cause) if !error.to_string().contains(cause) => {
+                let why = format!("{error}; check this node's disk, and restart the node: {cause}");
+                io::Error::new(error.kind(), why)
+            }
+            _ => error,
+        }
     }
 
     /// Records the audit file's position, once the engine has stopped.
@@ -266,7 +279,7 @@ impl<E: Consensus> Manager<E> {
                 index = if suffices { covered } else { self.replica.view().applied() };
             }
             self.engine.compact(index).await?;
-            if self.replica.puts_off_snapshots()
+            if self.replica.shortages().puts_off_snapshots()
                 || (covered >= index && pauses >= COMPACTION_PAUSES)
             {
                 break;

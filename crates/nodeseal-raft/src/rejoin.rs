@@ -20,7 +20,7 @@ use crate::threads::Threads;
 use crate::{Data, NodeId, Snapshots, Transfer, state};
 
 /// More terms than elections can put a leader behind. The rejoin of another node adds as many.
-const AHEAD: u64 = 1_000_000;
+pub(crate) const AHEAD: u64 = 1_000_000;
 
 /// The rules that decide which leader and snapshot can readmit a node whose store was opened with
 /// [`Options::accept`](nodeseal::store::Options::accept).

@@ -18,7 +18,7 @@ pub(crate) use reader::{current, header, state_len};
 pub use transfer::Transfer;
 
 use crate::format::{Encoding, HardState, LogId, SnapshotMeta, TypeCheck};
-use crate::threads::{Space, Threads};
+use crate::threads::{Shortages, Threads};
 use crate::{Data, NodeId, io_error, state, stream};
 use incoming::Incoming;
 use reader::Found;
@@ -137,12 +137,12 @@ impl Snapshots {
         write: impl FnOnce(&mut dyn Write) -> io::Result<Change> + Send + 'static,
     ) -> io::Result<Snapshot<N, M>> {
         let (at, meta) = place(meta, Encoding::of(self.threads.store())?)?;
-        let (coming, space) = (self.threads.coming(), Arc::clone(self.threads.space()));
+        let (coming, shortages) = (self.threads.coming(), Arc::clone(self.threads.shortages()));
         let built = self.threads.run(move |store| {
             let _coming = coming;
             let mut out = Counted { to: store.write_snapshot()?, len: 0 };
             let change = write(&mut out).map_err(Error::Stream)?;
-            install((store, &space), at, &meta, (out.to, out.len), change, None)
+            install((store, &shortages), at, &meta, (out.to, out.len), change, None)
         });
         self.snapshot(built.await?.map_err(io_error)?)
     }
@@ -170,17 +170,17 @@ impl Snapshots {
         data: Transfer,
         check: Option<Check>,
     ) -> io::Result<Snapshot<N, M>> {
-        let (coming, space) = (self.threads.coming(), Arc::clone(self.threads.space()));
+        let (coming, shortages) = (self.threads.coming(), Arc::clone(self.threads.shortages()));
         let (at, meta) = place(meta, Encoding::of(self.threads.store())?)?;
         let source = data.into_source().await?;
         let installed = self.threads.run(move |store| {
             // A failure would use the snapshot up, and stop the engine. Without a manager, nothing waits.
-            let _ = space
+            let _ = shortages
                 .patience(store)
                 .blocking(|| check_room(store, LAST_CHUNK + meta.len() as u64));
             let written = source.into_writer(store);
             let installed = written.and_then(|written| {
-                install((store, &space), at, &meta, written, Change::new(), check)
+                install((store, &shortages), at, &meta, written, Change::new(), check)
             });
             coming.installed(&installed);
             installed
@@ -259,7 +259,7 @@ fn check_room(store: &Store, bytes: u64) -> Result<(), Error> {
 
 /// Ends a snapshot and installs it, unless the store has one that covers more.
 fn install(
-    (store, space): (&Store, &Space),
+    (store, shortages): (&Store, &Shortages),
     at: SealedId,
     meta: &[u8],
     written: (SnapshotWriter, u64),
@@ -274,7 +274,7 @@ fn install(
             return reader::open(snapshot.reader()?);
         }
         if let Some(check) = check {
-            check(&mut reader::open(space.patience(store).blocking(|| snapshot.reader())?)?.1)?;
+            check(&mut reader::open(shortages.patience(store).blocking(|| snapshot.reader())?)?.1)?;
         }
         match store.install(snapshot, change) {
             // Another snapshot was installed in the meantime.
@@ -282,7 +282,7 @@ fn install(
             installed => installed?,
         }
     }
-    let installed = space.patience(store).blocking(|| current(store))?;
+    let installed = shortages.patience(store).blocking(|| current(store))?;
     installed.ok_or_else(|| stream("the snapshot that was installed is gone"))
 }
 

@@ -3,7 +3,9 @@
 //! Nothing else here knows how changes are queued and made durable.
 
 mod appends;
-mod space;
+mod budget;
+mod shortages;
+mod signals;
 mod turns;
 mod writer;
 
@@ -20,7 +22,9 @@ use nodeseal::{Error, Store};
 
 use crate::guard::Guard;
 use appends::Appends;
-pub(crate) use space::{Admitted, Patience, Space, is_full};
+pub(crate) use budget::{Admitted, Budget};
+pub(crate) use shortages::{Patience, Shortages, Unfit};
+pub(crate) use signals::{Signals, Sleep};
 pub(crate) use turns::Turns;
 use writer::Writer;
 pub(crate) use writer::{Coming, Done};
@@ -55,7 +59,9 @@ struct Shared {
     writer: Writer,
     appends: Appends,
     readers: Arc<()>,
-    space: Arc<Space>,
+    signals: Arc<Signals>,
+    budget: Arc<Budget>,
+    shortages: Arc<Shortages>,
     /// A state machine has asked for the store's snapshots.
     has_snapshots: AtomicBool,
     guard: OnceLock<Guard>,
@@ -80,9 +86,19 @@ impl Threads {
         store.closes_late();
         let writer = Writer::new(store.clone());
         let (appends, readers, has_snapshots, guard) = Default::default();
-        let space = Arc::new(Space::new());
-        let shared =
-            Shared { store, writer, appends, readers, space, has_snapshots, guard, gone: None };
+        let signals = Arc::<Signals>::default();
+        let shared = Shared {
+            store,
+            writer,
+            appends,
+            readers,
+            budget: Arc::new(Budget::new(Arc::clone(&signals))),
+            shortages: Arc::new(Shortages::new(Arc::clone(&signals))),
+            signals,
+            has_snapshots,
+            guard,
+            gone: None,
+        };
         Self { shared: Arc::new(shared) }
     }
 
@@ -90,12 +106,30 @@ impl Threads {
         &self.shared.guard
     }
 
-    pub(crate) fn space(&self) -> &Arc<Space> {
-        &self.shared.space
+    pub(crate) fn signals(&self) -> &Arc<Signals> {
+        &self.shared.signals
+    }
+
+    pub(crate) fn budget(&self) -> &Arc<Budget> {
+        &self.shared.budget
+    }
+
+    pub(crate) fn shortages(&self) -> &Arc<Shortages> {
+        &self.shared.shortages
     }
 
     pub(crate) fn patience(&self) -> Patience<'_> {
-        self.space().patience(self.store())
+        self.shortages().patience(self.store())
+    }
+
+    /// Lets a row that needs a new key wait out a shortage. The application seals it, and its error would stop the node.
+    pub(crate) fn wait_for_row_keys(&self) {
+        // The store has the keyring, which keeps this closure.
+        let shared = Arc::downgrade(&self.shared);
+        self.store().keyring().repeat_row_keys_with(Arc::new(move |step| {
+            let wait = |it: Arc<Shared>| it.shortages.patience(&it.store).blocking(step).is_ok();
+            shared.upgrade().is_some_and(wait)
+        }));
     }
 
     /// Returns a callback for one attempt. It passes the result on, unless the change was refused and is made again.
@@ -104,10 +138,13 @@ impl Threads {
         let (shared, done) = (Arc::downgrade(&self.shared), Arc::clone(done));
         Box::new(move |result| {
             let repeats =
-                |error| shared.upgrade().is_some_and(|it| it.space.repeats(&it.store, error));
-            if !result.as_ref().is_err_and(repeats) {
-                let done = done.lock().unwrap_or_else(PoisonError::into_inner).take();
-                done.into_iter().zip([result]).for_each(|(done, result)| done(result));
+                |error| shared.upgrade().is_some_and(|it| it.shortages.repeats(&it.store, error));
+            if result.as_ref().is_err_and(repeats) {
+                return;
+            }
+            let done = done.lock().unwrap_or_else(PoisonError::into_inner).take();
+            if let Some(done) = done {
+                done(result);
             }
         })
     }

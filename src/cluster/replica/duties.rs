@@ -207,8 +207,6 @@ impl Cluster {
             (newest.is_some_and(|card| self.has_leaked(card)), Duty::DeclareLeak),
             (is_pending, Duty::ConfirmUnlockKey),
         ];
-        let lacks = keyring.shared().rows.lacks().into_iter();
-        let room = lacks.map(|(bytes, dir)| (keys.rows_exposed, Duty::MakeRoom(bytes, dir)));
         let maintain =
             [(!is_followed || !conflicts && self.needs_maintenance(me, &keys), Duty::Maintain)];
         let own = exposed.into_iter().filter(|exposed| match exposed {
@@ -236,7 +234,6 @@ impl Cluster {
         ];
         let all = first
             .into_iter()
-            .chain(room)
             .chain(maintain)
             .chain(replace(before))
             .chain(recovery)

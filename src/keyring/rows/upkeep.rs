@@ -1,7 +1,6 @@
 //! Making, holding and refusing the row keys of an open key file.
 
 use core::fmt;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
@@ -10,7 +9,7 @@ use crate::crypto::random;
 use crate::error::{Error, Misuse, Result};
 use crate::key::KeyEvent;
 use crate::keyring::room::MAX_ROW_KEYS;
-use crate::keyring::row_set::{Ring, RowKey, lock};
+use crate::keyring::row_set::{Repeat, Ring, RowKey, lock};
 use crate::keyring::transition::Edits;
 use crate::keyring::{Keyring, Shared};
 use crate::secret::GuardedBytes;
@@ -27,8 +26,18 @@ const NO_ROOM: Misuse =
 pub struct HeldRowKeys(Arc<Ring>);
 
 impl Shared {
+    /// Like [`Shared::renew_row_key`], but waits out a shortage under a manager.
+    pub(super) fn await_row_key(&self) -> Result<RowKey> {
+        self.renew_row_key().or_else(|error| {
+            let repeat = lock(&self.rows.repeat).clone();
+            let is_made =
+                repeat.is_some_and(|repeat| repeat(&mut || self.renew_row_key().map(drop)));
+            if is_made { self.renew_row_key() } else { Err(error) }
+        })
+    }
+
     /// Returns the active DEK's row key, or else the newest that may seal.
-    pub(super) fn renew_row_key(&self) -> Result<RowKey> {
+    fn renew_row_key(&self) -> Result<RowKey> {
         // A backup may have brought keys with higher numbers.
         let newest = || {
             let ring = self.rows.ring();
@@ -126,9 +135,9 @@ impl Keyring {
         lock(&self.shared.rows.failure).as_ref().map(|(_, cause)| cause.clone())
     }
 
-    /// Records the free bytes that a rebuild waits for, each with a directory on that disk.
-    pub fn set_rows_lack(&self, lacks: Vec<(u64, PathBuf)>) {
-        *lock(&self.shared.rows.lacks) = lacks;
+    /// Lets `repeat` try again if a row has no key, and none can be made.
+    pub fn repeat_row_keys_with(&self, repeat: Arc<Repeat>) {
+        *lock(&self.shared.rows.repeat) = Some(repeat);
     }
 
     /// Returns `true` after [`RowKeys::trust_save`](super::RowKeys::trust_save).

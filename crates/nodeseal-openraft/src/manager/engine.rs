@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use nodeseal_raft::format::{LeaderId, Vote};
 use nodeseal_raft::machine::{ClusterCommand, ClusterOutcome};
-use nodeseal_raft::manager::{Consensus, Marks, Written, silence_limit};
+use nodeseal_raft::manager::{Consensus, Marks, Terms, Written, silence_limit};
 use openraft::error::{ClientWriteError, RaftError};
-use openraft::{AsyncRuntime, Instant, LogIdOptionExt, Raft, RaftTypeConfig};
+use openraft::{AsyncRuntime, Instant, LogId, LogIdOptionExt, Raft, RaftTypeConfig};
 
 use super::ClusterTypes;
 use crate::convert;
@@ -107,12 +107,19 @@ impl<C: ClusterTypes, F: Forward<C>> Consensus for Openraft<C, F> {
         let watched = self.raft.metrics();
         let it = watched.borrow();
         let matched = it.replication.as_ref();
+        let term = |id: &Option<LogId<C::NodeId>>| id.as_ref().map_or(0, |id| id.leader_id.term);
         Some(Marks {
             purged: it.purged.next_index(),
             covered: it.snapshot.next_index(),
             applied: it.last_applied.next_index(),
+            end: it.last_log_index.map_or(0, |last| last + 1),
             everywhere: matched.and_then(|all| all.values().map(LogIdOptionExt::next_index).min()),
-            leader: None,
+            progress: None,
+            terms: Terms {
+                purged: term(&it.purged),
+                covered: term(&it.snapshot),
+                applied: term(&it.last_applied),
+            },
         })
     }
 

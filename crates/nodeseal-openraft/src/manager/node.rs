@@ -8,7 +8,7 @@ use nodeseal_raft::machine::{Application, ClusterCommand, ClusterOutcome, Reply}
 use nodeseal_raft::open_log;
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::network::RaftNetworkFactory;
-use openraft::{AsyncRuntime, Config, Raft, RaftTypeConfig};
+use openraft::{AsyncRuntime, Config, Raft, RaftTypeConfig, SnapshotPolicy};
 
 use super::{ClusterTypes, Forward, Manager};
 use crate::entry::EntryData;
@@ -35,11 +35,15 @@ pub fn config() -> Config {
     }
 }
 
-/// Leaves the purges to the maintenance, unless the caller has chosen a count. openraft's own would starve a joiner.
+/// Leaves snapshots and purges to the maintenance, unless the caller has chosen otherwise. openraft's own counts would
+/// write a whole snapshot for a few small entries, and starve a joiner.
 fn bounded_in_bytes(chosen: Arc<Config>) -> Config {
     let mut chosen = Arc::unwrap_or_clone(chosen);
     if chosen.max_in_snapshot_log_to_keep == config().max_in_snapshot_log_to_keep {
         chosen.max_in_snapshot_log_to_keep = u64::MAX;
+    }
+    if chosen.snapshot_policy == config().snapshot_policy {
+        chosen.snapshot_policy = SnapshotPolicy::Never;
     }
     chosen
 }
@@ -57,8 +61,9 @@ where
     /// deadline. Lasting failures are [alerts](nodeseal::Alert), and so is any end of openraft but [`Manager::stop`].
     /// Dropping the last clone of the manager also shuts openraft down, so that it never runs unmaintained.
     ///
-    /// The maintenance also bounds the log in bytes, and purges it before the disk fills, so this call turns openraft's
-    /// `max_in_snapshot_log_to_keep` off. If you have changed that count, it purges too. The node is
+    /// The maintenance also bounds the log in bytes, and purges it before the disk fills. It builds a snapshot once the log has
+    /// grown by a segment, or by the last snapshot's size if that is greater. So this call turns openraft's `snapshot_policy` and
+    /// `max_in_snapshot_log_to_keep` off. If you have changed one of them, it acts too. The node is
     /// [ready](nodeseal::Health::is_ready) once it has applied a blank entry that it writes for that.
     ///
     /// If you drop this future, a step that has begun still ends. The next start waits up to two seconds for that.

@@ -12,7 +12,7 @@ use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
 use openraft::network::{NetSnapshot, RaftNetworkFactory};
 use openraft::storage::RaftStateMachine;
 use openraft::type_config::TypeConfigExt;
-use openraft::{Config, Raft};
+use openraft::{Config, Raft, SnapshotPolicy};
 
 use super::{ClusterTypes, Forward, Manager};
 use crate::{LogStore, StateMachine, Types, WithKeys};
@@ -23,7 +23,8 @@ const SETTINGS: Settings = Settings::new().read_limit(NonZeroUsize::new(960 << 1
 /// Returns openraft's defaults with longer timeouts. Its own are too short for entries and snapshots that wait for an
 /// fsync.
 ///
-/// A manager turns pre-vote on, unless `enable_pre_vote` is `Some(false)`.
+/// A manager turns pre-vote on, unless `enable_pre_vote` is `Some(false)`. On the adapter's `Network`, it also sets
+/// `quorum_loss_probe_interval` to twice `election_timeout_max`, unless you have set it or turned heartbeats off.
 ///
 /// Only a hand-written network uses `install_snapshot_timeout`. It is five minutes, because it covers the transfer and the
 /// installation of a whole snapshot. Its `soft_ttl` is three quarters of that.
@@ -45,11 +46,15 @@ pub fn config() -> Config {
     }
 }
 
-/// Leaves the purges to the maintenance, unless the caller has chosen a count. openraft's own would starve a joiner.
+/// Leaves snapshots and purges to the maintenance, unless the caller has chosen otherwise. openraft's own counts would
+/// write a whole snapshot for a few small entries, and starve a joiner.
 fn bounded_in_bytes(chosen: Arc<Config>) -> Config {
     let mut chosen = Arc::unwrap_or_clone(chosen);
     if chosen.max_in_snapshot_log_to_keep == config().max_in_snapshot_log_to_keep {
         chosen.max_in_snapshot_log_to_keep = u64::MAX;
+    }
+    if chosen.snapshot_policy == config().snapshot_policy {
+        chosen.snapshot_policy = SnapshotPolicy::Never;
     }
     chosen
 }
@@ -65,8 +70,9 @@ where
     /// deadline. Lasting failures are [alerts](nodeseal::Alert), and so is any end of openraft but [`Manager::stop`].
     /// Dropping the last clone of the manager also shuts openraft down, so that it never runs unmaintained.
     ///
-    /// The maintenance also bounds the log in bytes, and purges it before the disk fills, so this call turns openraft's
-    /// `max_in_snapshot_log_to_keep` off. If you have changed that count, it purges too. The node is
+    /// The maintenance also bounds the log in bytes, and purges it before the disk fills. It builds a snapshot once the log has
+    /// grown by a segment, or by the last snapshot's size if that is greater. So this call turns openraft's `snapshot_policy` and
+    /// `max_in_snapshot_log_to_keep` off. If you have changed one of them, it acts too. The node is
     /// [ready](nodeseal::Health::is_ready) once it has applied a blank entry that it writes for that.
     ///
     /// If you drop this future, a step that has begun still ends. The next start waits up to two seconds for that.
@@ -156,7 +162,14 @@ where
         let mut config = bounded_in_bytes(config);
         // A network without `pre_vote` grants each by itself, and elects as it would without.
         config.enable_pre_vote.get_or_insert(true);
-        let network = network.for_node(replica.wire()?);
+        let context = replica.network_context()?;
+        let network = network.for_node(context.clone());
+        // A leader without a majority must fall silent, or a follower that hears it lets nobody else be elected. That cancels
+        // a snapshot's transfer, which only our network resumes. Without heartbeats, every idle leader would fall silent.
+        if context.is_bound() && config.enable_heartbeat && config.enable_tick {
+            let least = config.election_timeout_max.saturating_mul(2);
+            config.quorum_loss_probe_interval.get_or_insert(least);
+        }
         let raft = Raft::new(id, config.into(), network.clone(), log, machine).await;
         let raft = raft.map_err(io::Error::other)?;
         let mut manager = Self::new(raft.clone(), replica, network);

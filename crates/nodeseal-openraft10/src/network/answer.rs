@@ -1,12 +1,15 @@
 //! The receiver's side.
 
+use core::future::poll_fn;
+use core::pin::pin;
+use core::task::{Context, Poll};
 use std::io;
 use std::time::Duration;
 
 use futures_util::future::ready;
 use futures_util::{FutureExt, TryFutureExt};
 use nodeseal::secret::SecretBytes;
-use nodeseal_raft::Wire;
+use nodeseal_raft::NetworkContext;
 use nodeseal_raft::format::{LogId, Vote};
 use nodeseal_raft::machine::ClusterCommand;
 use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest};
@@ -29,7 +32,7 @@ const WORK: Duration = Duration::from_millis(300);
 /// Returns the reply of `node` to `request`.
 pub(crate) async fn answer<C: Types>(
     node: impl Server<C>,
-    wire: io::Result<Wire>,
+    context: io::Result<NetworkContext>,
     inbox: &Inbox<C>,
     request: &[u8],
 ) -> Vec<u8> {
@@ -42,7 +45,7 @@ pub(crate) async fn answer<C: Types>(
         if request.len() > MAX_REQUEST {
             return Err(invalid("the request is too long"));
         }
-        head(id, &Receiver { node, wire: wire?, inbox: inbox.clone() }.reply(call?).await?)
+        head(id, &Receiver { node, context: context?, inbox: inbox.clone() }.reply(call?).await?)
     };
     match reply.await {
         Ok(reply) => {
@@ -57,7 +60,7 @@ pub(crate) async fn answer<C: Types>(
 
 struct Receiver<C: Types, S> {
     node: S,
-    wire: Wire,
+    context: NetworkContext,
     inbox: Inbox<C>,
 }
 
@@ -103,8 +106,8 @@ impl<C: Types, S: Server<C>> Receiver<C, S> {
     }
 
     fn keeper(&self) -> impl FnOnce(u64, Held<C>) + Send + use<C, S> {
-        let (inbox, wire) = (self.inbox.clone(), self.wire.clone());
-        move |id, held| inbox.keep(id, held, move || wire.has_ended())
+        let (inbox, context) = (self.inbox.clone(), self.context.clone());
+        move |id, held| inbox.keep(id, held, move || context.has_ended())
     }
 
     /// Returns the parts of a request so far. The last one may have been repeated.
@@ -162,22 +165,15 @@ impl<C: Types, S: Server<C>> Receiver<C, S> {
                 self.node.write(command.map_err(io::Error::other)?).map_ok(Reply::Written).boxed()
             }
             Call::Begin { of } => {
-                let meta = to_meta::<C>(self.wire.decode_meta(tail)?)?;
+                let meta = to_meta::<C>(self.context.decode_meta(tail)?)?;
                 Box::pin(async move {
                     keep(of, Held::Snapshot(Box::new((meta, self.node.begin().await?))));
                     Ok(Reply::Done)
                 })
             }
             Call::Piece { of, at } => {
-                let Some(Held::Snapshot(mut held)) = self.inbox.take(of) else {
-                    return Err(gone());
-                };
                 let piece = SecretBytes::from(tail);
-                Box::pin(async move {
-                    held.1.receive(at, piece.expose()).await?;
-                    keep(of, Held::Snapshot(held));
-                    Ok(Reply::Done)
-                })
+                poll_fn(move |waker| self.poll_piece(waker, of, at, piece.expose())).boxed()
             }
             Call::Install { of, len, vote: leader } => {
                 let Some(Held::Snapshot(held)) = self.inbox.take(of) else { return Err(gone()) };
@@ -187,12 +183,28 @@ impl<C: Types, S: Server<C>> Receiver<C, S> {
                     let theirs =
                         self.node.install(leader.clone(), Snapshot { meta, snapshot }).await?;
                     if theirs == leader {
-                        self.wire.note_accepted();
+                        self.context.note_accepted();
                     }
                     Ok(Reply::Installed(vote::<C>(&theirs)?))
                 })
             }
         })
+    }
+
+    /// Returns the snapshot to the inbox after each poll, so that it outlasts a call that its sender has given up.
+    fn poll_piece(
+        &self,
+        waker: &mut Context<'_>,
+        of: u64,
+        at: u64,
+        piece: &[u8],
+    ) -> Poll<io::Result<Reply<C::NodeId>>> {
+        let Some(Held::Snapshot(mut held)) = self.inbox.take(of) else {
+            return Poll::Ready(Err(gone()));
+        };
+        let received = pin!(held.1.receive(at, piece)).poll(waker)?;
+        self.keeper()(of, Held::Snapshot(held));
+        received.map(|()| Ok(Reply::Done))
     }
 
     fn read_append(
@@ -207,7 +219,7 @@ impl<C: Types, S: Server<C>> Receiver<C, S> {
             let index = last.map_or(Some(0), |last| last.checked_add(1));
             let index = index.filter(|_| entries.len() < MAX_ENTRIES);
             let index = index.ok_or_else(|| invalid("the call has too many entries"))?;
-            entries.push(loaded::<C>(self.wire.decode_entry(index, take_entry(&mut tail)?)?)?);
+            entries.push(loaded::<C>(self.context.decode_entry(index, take_entry(&mut tail)?)?)?);
             last = Some(index);
         }
         Ok(AppendEntriesRequest {
@@ -223,7 +235,7 @@ impl<C: Types, S: Server<C>> Receiver<C, S> {
         Ok(match self.node.append(request).await? {
             Ok(last) => {
                 if has_entries {
-                    self.wire.note_accepted();
+                    self.context.note_accepted();
                 }
                 Reply::Appended(last.as_ref().map(log_id::<C>).transpose()?)
             }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 use nodeseal::secret::SecretBytes;
 use nodeseal_raft::machine::{ClusterCommand, ClusterOutcome};
-use nodeseal_raft::{Transfer, Wire};
+use nodeseal_raft::{NetworkContext, Transfer};
 use openraft::LogIdOptionExt;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkV2};
@@ -16,15 +16,15 @@ use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, ConflictHint, SnapshotResponse,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use openraft::storage::Snapshot;
 use openraft::type_config::TypeConfigExt;
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 
 use super::link::Link;
-use super::message::{Call, Reply, invalid, length_of, new_id};
+use super::message::{Call, Reply, invalid, length_of};
+use super::snapshot::Sending;
 use super::transport::Transport;
 use crate::Types;
-use crate::convert::{self, log_id, stored, to_log_id, to_vote, vote};
+use crate::convert::{log_id, stored, to_log_id, to_vote, vote};
 
 /// The time between two looks at whether an append is still wanted.
 const LOOK: Duration = Duration::from_millis(100);
@@ -33,16 +33,24 @@ const LOOK: Duration = Duration::from_millis(100);
 #[expect(missing_debug_implementations, reason = "only openraft holds one")]
 pub struct Client<C: Types, T: Transport<C>> {
     pub(super) link: Link<C, T>,
-    pub(super) wire: Wire,
+    pub(super) context: Option<NetworkContext>,
     /// openraft purges nothing that such a client may still need.
     pub(super) sends_log: bool,
+    /// The snapshot whose transfer was interrupted.
+    pub(super) sending: Option<Sending>,
 }
 
 impl<C: Types, T: Transport<C>> Client<C, T> {
+    fn context(&self) -> io::Result<NetworkContext> {
+        let why = "this `Network` belongs to no node: the type that wraps it must pass `Forward::for_node` on";
+        self.context.clone().ok_or_else(|| io::Error::other(why))
+    }
+
     pub(super) async fn forward(
         mut self,
         command: ClusterCommand,
     ) -> io::Result<Option<ClusterOutcome>> {
+        self.context()?;
         if command.encoded().is_empty() {
             return Ok(self.link.ask(Call::Sync, &[]).await.and_then(written).unwrap_or(None));
         }
@@ -58,11 +66,15 @@ impl<C: Types, T: Transport<C>> Client<C, T> {
         })
     }
 
-    async fn append(&mut self, request: AppendEntriesRequest<C>) -> io::Result<AppendResult<C>> {
+    async fn append(
+        &mut self,
+        context: &NetworkContext,
+        request: AppendEntriesRequest<C>,
+    ) -> io::Result<AppendResult<C>> {
         let mut entries = Vec::new();
         for entry in request.entries {
             let mut bytes = SecretBytes::new();
-            self.wire.encode_entry(&stored::<C>(entry)?, &mut bytes)?;
+            context.encode_entry(&stored::<C>(entry)?, &mut bytes)?;
             entries.push((length_of(bytes.expose())?, bytes));
         }
         let tail = Vec::from_iter(entries.iter().flat_map(|(len, bytes)| [len, bytes.expose()]));
@@ -84,6 +96,7 @@ impl<C: Types, T: Transport<C>> Client<C, T> {
     }
 
     async fn poll(&mut self, is_trial: bool, it: VoteRequest<C>) -> io::Result<VoteResponse<C>> {
+        self.context()?;
         let call = Call::Vote {
             is_trial,
             vote: vote::<C>(&it.vote)?,
@@ -98,36 +111,13 @@ impl<C: Types, T: Transport<C>> Client<C, T> {
     }
 
     async fn hand_over(&mut self, request: TransferLeaderRequest<C>) -> io::Result<()> {
+        self.context()?;
         let call = Call::HandOver {
             from: vote::<C>(request.from_leader())?,
             to: request.to_node_id().clone(),
             last: request.last_log_id().map(log_id::<C>).transpose()?,
         };
         self.link.ask(call, &[]).await.map(drop)
-    }
-
-    async fn send_snapshot(
-        &mut self,
-        leader: VoteOf<C>,
-        Snapshot { meta, mut snapshot }: SnapshotOf<C, Transfer>,
-    ) -> io::Result<SnapshotResponse<C>> {
-        let meta = SecretBytes::from(self.wire.encode_meta(&convert::meta::<C>(&meta)?)?);
-        let (of, mut at, mut is_last) = (new_id(), 0, false);
-        self.link.ask(Call::Begin { of }, &[meta.expose()]).await?;
-        while !is_last {
-            let (mut piece, mut len) = (SecretBytes::from(vec![0; self.link.piece()]), 0);
-            while len < piece.len() && !is_last {
-                let count = snapshot.read(&mut piece.expose_mut()[len..]).await?;
-                (len, is_last) = (len + count, count == 0);
-            }
-            self.link.ask(Call::Piece { of, at }, &[&piece.expose()[..len]]).await?;
-            at += len as u64;
-        }
-        let install = Call::Install { of, len: at, vote: vote::<C>(&leader)? };
-        match self.link.ask(install, &[]).await? {
-            Reply::Installed(vote) => Ok(SnapshotResponse::new(to_vote::<C>(vote)?)),
-            _ => Err(unexpected()),
-        }
     }
 }
 
@@ -142,15 +132,20 @@ impl<C: Types, T: Transport<C>> RaftNetworkV2<C> for Client<C, T> {
         request: AppendEntriesRequest<C>,
         _: RPCOption,
     ) -> Result<AppendResult<C>, RPCError<C>> {
-        let (wire, needs) =
-            (self.wire.clone(), self.sends_log.then(|| request.prev_log_id.next_index()));
+        let (context, has_entries) = (self.context().map_err(failed)?, !request.entries.is_empty());
+        let needs = self.sends_log.then(|| request.prev_log_id.next_index());
         let unwanted = async {
-            while !wire.has_ended() && !needs.is_some_and(|index| wire.has_given_up(index)) {
+            while !context.has_ended() && !needs.is_some_and(|index| context.has_given_up(index)) {
                 C::sleep(LOOK).await;
             }
             Err(io::Error::other("these entries are being purged, or this node is stopping"))
         };
-        let appended = select(pin!(unwanted), pin!(self.append(request))).await.factor_first().0;
+        let appended =
+            select(pin!(unwanted), pin!(self.append(&context, request))).await.factor_first().0;
+        // A call without entries can pass where one with entries cannot.
+        if has_entries || self.sends_log && appended.is_err() {
+            context.note_sent(self.link.to(), appended.as_ref().err());
+        }
         Ok(appended.map_err(failed)?)
     }
 
@@ -185,10 +180,14 @@ impl<C: Types, T: Transport<C>> RaftNetworkV2<C> for Client<C, T> {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
-        match select(pin!(self.send_snapshot(vote, snapshot)), pin!(cancel)).await {
-            Either::Left((sent, _)) => Ok(sent.map_err(failed)?),
-            Either::Right((closed, _)) => Err(closed.into()),
-        }
+        let context = self.context().map_err(failed)?;
+        let sent =
+            match select(pin!(self.send_snapshot(&context, vote, snapshot)), pin!(cancel)).await {
+                Either::Left((sent, _)) => sent,
+                Either::Right((closed, _)) => return Err(closed.into()),
+            };
+        context.note_sent(self.link.to(), sent.as_ref().err());
+        Ok(sent.map_err(failed)?)
     }
 }
 
@@ -201,6 +200,6 @@ fn failed<C: Types>(error: io::Error) -> Unreachable<C> {
     Unreachable::new(&error)
 }
 
-fn unexpected() -> io::Error {
+pub(super) fn unexpected() -> io::Error {
     invalid("the reply does not fit the call")
 }

@@ -29,6 +29,11 @@ const QUICK: Duration = Duration::from_millis(200);
 const IDLE: Duration = Duration::from_secs(1);
 /// The room for what surrounds a piece. A node's id has much less, or no vote could be stored.
 const AROUND: usize = 10_000;
+/// The least ceiling for a piece, which leaves room for a transport's own encoding within 128 KiB. The failure of a shorter
+/// request is not taken for a limit of the route.
+const LEAST_CEILING: usize = 64_000;
+/// The time after which longer pieces are tried again.
+const LOWERED: Duration = Duration::from_secs(60);
 /// The limit for a node that answers, but does not finish.
 const BUSY: Duration = Duration::from_secs(30);
 
@@ -41,13 +46,19 @@ pub(super) struct Link<C: Types, T: Transport<C>> {
     idle: Option<T::Connection>,
     /// The length that the last piece has earned, and when it did.
     earned: Option<(usize, InstantOf<C>)>,
+    /// The greatest length of a piece since a long request has failed, and when it did.
+    ceiling: Option<(usize, InstantOf<C>)>,
     /// The time of the quickest short call.
     round_trip: Option<Duration>,
 }
 
 impl<C: Types, T: Transport<C>> Link<C, T> {
     pub(super) const fn new(transport: Arc<T>, to: C::NodeId, node: C::Node) -> Self {
-        Self { transport, to, node, idle: None, earned: None, round_trip: None }
+        Self { transport, to, node, idle: None, earned: None, ceiling: None, round_trip: None }
+    }
+
+    pub(super) const fn to(&self) -> &C::NodeId {
+        &self.to
     }
 
     /// Returns the length of the next piece.
@@ -55,8 +66,22 @@ impl<C: Types, T: Transport<C>> Link<C, T> {
         self.earned.filter(|(_, at)| at.elapsed() < IDLE).map_or(PIECE, |(len, _)| len)
     }
 
-    /// Sends a call, and waits for as long as the node says that it works on it.
+    fn ceiling(&self) -> usize {
+        let lowered = self.ceiling.filter(|(_, at)| at.elapsed() < LOWERED);
+        lowered.map_or(MAX_REQUEST - AROUND, |(len, _)| len)
+    }
+
+    /// Like [`Link::send`], but a refusal is an error too.
     pub(super) async fn ask(
+        &mut self,
+        call: Call<C::NodeId>,
+        tail: &[&[u8]],
+    ) -> io::Result<Reply<C::NodeId>> {
+        self.send(call, tail).await?.unless_failed()
+    }
+
+    /// Sends a call, and waits for as long as the node says that it works on it.
+    pub(super) async fn send(
         &mut self,
         call: Call<C::NodeId>,
         tail: &[&[u8]],
@@ -64,26 +89,41 @@ impl<C: Types, T: Transport<C>> Link<C, T> {
         // The manager has a deadline for a command, and openraft cancels a snapshot.
         let may_last = matches!(call, Call::Sync | Call::Forward { .. } | Call::Install { .. });
         let (of, request) = self.request(call, tail)?;
-        let mut reply = Reply::Done;
-        if request.len() <= MAX_REQUEST.min(self.piece() + PIECE / 8) {
-            reply = self.exchange((of, request)).await?;
-        } else {
-            let mut at = 0;
-            while at < request.len() {
-                let end = request.len().min(at + self.piece());
-                let part = Call::Part { of, at, is_last: end == request.len() };
-                let part = self.request(part, &[&request.expose()[at..end]])?;
-                (reply, at) = (self.exchange(part).await?, end);
-            }
-        }
+        let mut reply = self.deliver(of, request.expose()).await?;
         let late = C::now() + BUSY;
         while let Reply::Working(id) = reply {
             if !may_last && C::now() > late {
                 return Err(io::ErrorKind::TimedOut.into());
             }
-            reply = self.exchange(self.request(Call::Wait(id), &[])?).await?;
+            let (id, wait) = self.request(Call::Wait(id), &[])?;
+            reply = self.exchange(id, wait.expose()).await?;
         }
         Ok(reply)
+    }
+
+    /// Sends the request `of`, in parts if it is long. What may have been too long for the route is repeated in shorter ones.
+    async fn deliver(&mut self, of: u64, request: &[u8]) -> io::Result<Reply<C::NodeId>> {
+        let mut at = 0;
+        loop {
+            let is_whole = at == 0 && request.len() <= self.piece() + PIECE / 8;
+            let end = if is_whole { request.len() } else { request.len().min(at + self.piece()) };
+            let is_last = end == request.len();
+            let reply = if is_whole {
+                self.exchange(of, request).await
+            } else {
+                let (id, part) =
+                    self.request(Call::Part { of, at, is_last }, &[&request[at..end]])?;
+                self.exchange(id, part.expose()).await
+            };
+            match reply {
+                Ok(Reply::Done) if !is_last => at = end,
+                // No error of the transport is trusted to say whether the length was the cause.
+                Err(_) if end - at > LEAST_CEILING + PIECE / 8 => {
+                    self.ceiling = Some((LEAST_CEILING.max((end - at) / 2), C::now()));
+                }
+                reply => return reply,
+            }
+        }
     }
 
     fn request(&self, call: Call<C::NodeId>, tail: &[&[u8]]) -> io::Result<(u64, SecretBytes)> {
@@ -91,13 +131,10 @@ impl<C: Types, T: Transport<C>> Link<C, T> {
         Ok((id, encode(id, &(&self.to, call), tail)?))
     }
 
-    async fn exchange(
-        &mut self,
-        (id, request): (u64, SecretBytes),
-    ) -> io::Result<Reply<C::NodeId>> {
+    async fn exchange(&mut self, id: u64, request: &[u8]) -> io::Result<Reply<C::NodeId>> {
         // A failure may mean that the link has become slower.
         let (piece, earned, began) = (self.piece(), mem::take(&mut self.earned), C::now());
-        let (to, reply) = self.carry(request.expose()).await?;
+        let (to, reply) = self.carry(request).await?;
         let (answers, reply) = decode(&reply);
         let (reply, _) = reply?;
         if answers != id {
@@ -110,16 +147,13 @@ impl<C: Types, T: Transport<C>> Link<C, T> {
         self.earned = match took.saturating_sub(self.round_trip.unwrap_or_default()) {
             _ if request.len() < piece / 2 => earned,
             added if added < QUICK => {
-                Some(((request.len() * 2).clamp(piece, MAX_REQUEST - AROUND), C::now()))
+                Some(((request.len() * 2).max(piece).min(self.ceiling()), C::now()))
             }
             added if added < QUICK * 2 => Some((piece, C::now())),
             _ => Some(((piece / 2).max(PIECE), C::now())),
         };
         self.idle = Some(to);
-        match reply {
-            Reply::Failed(why) => Err(io::Error::other(why)),
-            reply => Ok(reply),
-        }
+        Ok(reply)
     }
 
     /// Returns the connection with the reply.

@@ -14,7 +14,8 @@ use serde::{Deserialize, Serialize};
 
 const VERSION: u8 = 1;
 
-/// The greatest length of a request, in bytes. Common servers and proxies take it by default.
+/// The greatest length of a request, in bytes. A route with a lower limit works too, down to 128 KiB: after a request
+/// has failed, the sender keeps to shorter ones for a minute.
 pub const MAX_REQUEST: usize = 1_000_000;
 /// The greatest length of a request in parts: the store's largest entry, after a full batch.
 pub(super) const MAX_CALL: usize = 80 << 20;
@@ -99,6 +100,16 @@ pub(super) enum Reply<N> {
     Voted { vote: Vote<N>, is_granted: bool, last: Option<LogId<N>> },
     Written(Option<ClusterOutcome>),
     Installed(Vote<N>),
+}
+
+impl<N> Reply<N> {
+    /// Returns the receiver's refusal as an error.
+    pub(super) fn unless_failed(self) -> io::Result<Self> {
+        match self {
+            Self::Failed(why) => Err(io::Error::other(why)),
+            reply => Ok(reply),
+        }
+    }
 }
 
 /// Returns an id that no other call has, from this process or another.

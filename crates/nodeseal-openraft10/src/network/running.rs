@@ -42,7 +42,7 @@ where
     /// ```
     pub async fn answer(&self, request: &[u8]) -> Vec<u8> {
         let node = Running { raft: self.raft().clone(), snapshots: self.snapshots() };
-        answer(node, self.wire(), &self.raft().extension(), request).await
+        answer(node, self.network_context(), &self.raft().extension(), request).await
     }
 }
 

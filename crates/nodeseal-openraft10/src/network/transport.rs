@@ -51,12 +51,13 @@ pub trait Transport<C: RaftTypeConfig>: Send + Sync + 'static {
     ) -> impl Future<Output = io::Result<Self::Connection>> + Send;
 
     /// Sends `request`, and returns what [`Manager::answer`](crate::Manager::answer) has returned there. A request has at most
-    /// [`MAX_REQUEST`](crate::MAX_REQUEST) bytes. A reply holds no secret, and is short unless it lists the many nodes that a
+    /// [`MAX_REQUEST`](crate::MAX_REQUEST) bytes, and the route must take at least 128 KiB. A reply holds no secret, and is short unless it lists the many nodes that a
     /// change concerns.
     ///
     /// # Errors
     ///
-    /// Returns any error if there is no reply.
+    /// Returns any error if there is no reply, as after an HTTP status that is not a success. A leader that commits nothing shows
+    /// the error's text to the operator.
     fn call(
         &self,
         to: &mut Self::Connection,

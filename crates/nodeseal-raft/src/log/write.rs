@@ -64,7 +64,7 @@ impl<N: NodeId> Log<N> {
         }
         drop(encoder);
         if is_first {
-            self.threads.space().spend(len).await;
+            self.threads.budget().spend(len).await;
         }
         // In the store's queue, so that no later append overtakes this one meanwhile.
         let made = match self.due_check::<M, D>() {
@@ -84,7 +84,7 @@ impl<N: NodeId> Log<N> {
         error: io::Error,
     ) -> io::Result<()> {
         patience.after(error).await?;
-        let (given_up, store) = (self.threads.space().given_up(), self.threads.store());
+        let (given_up, store) = (self.threads.budget().given_up(), self.threads.store());
         if let Some(last) = given_up.checked_sub(1).filter(|last| store.id_at(*last).is_some())
             && let Some(id) = self.id_at(last).await?
         {

@@ -95,6 +95,7 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
         // Now, because the application may take long before the replica opens.
         log.threads.store().keyring().expect_replica();
         log.threads.store().keyring().manage_rows();
+        log.threads.wait_for_row_keys();
         log.check_types::<M, A::Command>().await?;
         // `apply` knows only of this log's own appends.
         log.threads.sync_written().await?;
@@ -237,13 +238,13 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
             threads.sync_written().await?;
         }
         let indices: Vec<u64> = own.iter().map(|(index, _)| *index).collect();
-        let space = Arc::clone(threads.space());
+        let shortages = Arc::clone(threads.shortages());
         let (store, put_off) = (threads.store().clone(), self.put_off);
         let apply = move |replica: &Replica<Engine>| {
             if may_rebuild || !own.is_empty() {
-                prepare_row_key((replica, &store, &space), !own.is_empty())?;
+                prepare_row_key((replica, &store, &shortages), !own.is_empty())?;
             }
-            let is_due = may_rebuild && rebuild::is_due(&store, put_off);
+            let is_due = may_rebuild && rebuild::is_due(&store, &shortages, put_off);
             let replies = match (is_due, own.last()) {
                 (false, _) => application.apply(own, last)?,
                 (true, Some(&(index, _))) => application.apply(own, index)?,

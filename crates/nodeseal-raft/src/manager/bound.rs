@@ -6,10 +6,12 @@
 use core::pin::pin;
 
 use futures_util::future::select;
+use nodeseal::fs::is_full;
 use nodeseal::store::DiskUsage;
 
 use super::{Consensus, Manager, Marks, PAUSE};
-use crate::threads::{Admitted, is_full};
+use crate::rejoin::AHEAD;
+use crate::threads::{Admitted, Unfit};
 
 /// The least unit, for a store with small segments. Several batches of entries fit into it.
 const UNIT: u64 = 4 << 20;
@@ -17,19 +19,33 @@ const UNIT: u64 = 4 << 20;
 /// transfer of a snapshot, which are less than that snapshot if it can catch up at all, and those since it was built.
 const FOR_LAGGARDS: u64 = 4;
 /// The bytes that may be written between two looks, if no purge can make room.
-const LEAST_GRANT: u64 = 2 << 20;
+const LEAST_BUDGET: u64 = 2 << 20;
+
+/// What a plan is made from.
+struct Facts {
+    disk: DiskUsage,
+    /// Its `covered` counts only a snapshot that the store has.
+    marks: Marks,
+    /// The engine was told to purge the entries before this index.
+    given_up: u64,
+    /// A call waits out a shortage.
+    is_waiting: bool,
+    unfit: Option<Unfit>,
+}
 
 #[derive(Debug, PartialEq)]
 struct Plan {
     /// The entries before this index are to be purged.
     keep_from: u64,
-    wants_snapshot: bool,
+    asks_for_purge: bool,
+    asks_for_snapshot: bool,
     /// The bytes that may be written. It is 0 while a purge must come first.
-    grant: u64,
+    budget: u64,
+    /// What is still to be remembered of a snapshot that did not fit.
+    unfit: Option<Unfit>,
 }
 
-/// `covered` is the index that follows the snapshot.
-fn plan(disk: &DiskUsage, marks: Marks, covered: u64, can_snapshot: bool) -> Plan {
+fn plan(Facts { disk, marks, given_up, is_waiting, unfit }: Facts) -> Plan {
     let unit = disk.segment.max(UNIT);
     let bound = unit.max(disk.snapshot);
     // For the next snapshot, the next segment, and what is written until a purge has ended.
@@ -38,130 +54,107 @@ fn plan(disk: &DiskUsage, marks: Marks, covered: u64, can_snapshot: bool) -> Pla
     let mut size = disk.open + disk.closed.iter().map(|(_, bytes)| bytes).sum::<u64>();
     let room = (size + free).saturating_sub(margin);
 
+    // Once somebody has made room, the log must not take it before the next attempt.
+    let unfit = unfit.map(|it| Unfit { least_free: it.least_free.min(free), ..it });
+    let unfit = unfit.filter(|it| free - it.least_free <= unit / 2);
+
     let (mut keep_from, mut uncovered, mut first_applied) = (0, 0, false);
     let mut is_purging = true;
     for &(last, bytes) in &disk.closed {
         let is_needed = marks.everywhere.is_some_and(|end| end <= last);
         let keep = if is_needed { FOR_LAGGARDS * bound } else { unit };
-        is_purging &= last < covered && (size > room || size - bytes >= keep);
+        is_purging &= last < marks.covered && (size > room || size - bytes >= keep);
         if is_purging {
             (keep_from, size) = (last + 1, size - bytes);
-        } else if last >= covered {
+        } else if last >= marks.covered {
             uncovered += bytes;
             first_applied |= last < marks.applied;
         }
     }
-    let wants_snapshot = first_applied && (size > room || uncovered >= bound);
-    let can_free = keep_from > 0 || uncovered > 0 && can_snapshot;
-    let grant = match free.checked_sub(margin) {
+    let can_free = keep_from > 0 || uncovered > 0 && unfit.is_none();
+    let budget = match free.checked_sub(margin) {
         None if can_free => 0,
-        spare => spare.unwrap_or(0).max(LEAST_GRANT),
+        spare => spare.unwrap_or(0).max(LEAST_BUDGET),
     };
-    Plan { keep_from, wants_snapshot, grant }
+    let mut wants_snapshot = first_applied && (size > room || uncovered >= bound);
+
+    // Only a node that rejoins raises the term so far. It needs a snapshot from after that, in place of the log.
+    let precedes_rejoin =
+        |term: u64| marks.leads() && marks.terms.applied.saturating_sub(term) > AHEAD / 2;
+    if precedes_rejoin(marks.terms.covered) {
+        wants_snapshot = true;
+    } else if precedes_rejoin(marks.terms.purged) {
+        keep_from = marks.covered;
+    }
+
+    // An engine that waits for its log would only queue the same requests.
+    let is_heard = !is_waiting || keep_from > given_up;
+    let keep_from = keep_from.max(given_up);
+    Plan {
+        keep_from,
+        asks_for_purge: is_heard && keep_from > marks.purged,
+        asks_for_snapshot: is_heard && wants_snapshot && unfit.is_none(),
+        budget,
+        unfit,
+    }
 }
 
 impl<E: Consensus> Manager<E> {
     /// Waits until the log has room for a proposal. It counts for as long as the result exists.
     pub(super) async fn admit(&self, bytes: usize) -> Admitted<'_> {
         loop {
-            match self.replica.space().admit(bytes) {
+            match self.replica.budget().admit(bytes) {
                 Some(admitted) => return admitted,
                 None => self.engine.sleep(PAUSE).await,
             }
         }
     }
 
-    /// Begins the snapshot or the purge that is due, and returns `true` if writes wait for it. `least_free` is the least
-    /// free space since a snapshot did not fit.
-    pub(super) async fn bound_log(&self, least_free: &mut Option<u64>) -> bool {
-        let (Some(marks), space) = (self.engine.marks(), self.replica.space()) else {
-            return false;
-        };
+    /// Begins the snapshot or the purge that is due, and returns `true` if writes wait for it.
+    pub(super) async fn bound_log(&self) -> bool {
+        let Some(mut marks) = self.engine.marks() else { return false };
+        let (budget, shortages) = (self.replica.budget(), self.replica.shortages());
         let found =
             self.replica.on_store(|_, store| Ok((store.disk_usage()?, store.snapshot_at())));
         let Ok((mut disk, snapshot)) = found.await else {
             // As without descriptors. A write that finds no space waits by itself.
-            space.grant(LEAST_GRANT);
+            budget.set(LEAST_BUDGET);
             return false;
         };
         // A quota does not show in the free space.
-        let shortage = space.shortage();
+        let shortage = shortages.cause();
         if shortage.as_ref().is_some_and(is_full) {
             disk.free = Some(0);
         }
-        let free = disk.free.unwrap_or(0);
-        let least = least_free.map_or(free, |least| least.min(free));
-        let puts_off = self.replica.puts_off_snapshots();
-        // Once somebody has made room, the log must not take it during the pause.
-        let can_snapshot = !puts_off || free - least > disk.segment.max(UNIT) / 2;
-        if puts_off && can_snapshot {
-            self.replica.put_off_snapshots(false);
-        }
-        *least_free = (!can_snapshot).then_some(least);
-        let covered = snapshot.map_or(0, |at| at.index + 1).min(marks.covered);
-        let plan = plan(&disk, marks, covered, can_snapshot);
-        space.grant(plan.grant);
-
-        // An engine that waits for its log would only queue the same requests.
-        let is_heard = shortage.is_none() || plan.keep_from > space.given_up();
-        space.give_up(plan.keep_from);
+        marks.covered = marks.covered.min(snapshot.map_or(0, |at| at.index + 1));
+        let plan = {
+            let (given_up, mut unfit) = (budget.given_up(), shortages.unfit());
+            let plan = plan(Facts {
+                disk,
+                marks,
+                given_up,
+                is_waiting: shortage.is_some(),
+                unfit: *unfit,
+            });
+            *unfit = plan.unfit;
+            plan
+        };
+        budget.set(plan.budget);
+        budget.give_up(plan.keep_from);
         let begin = async {
-            if is_heard && space.given_up() > marks.purged {
-                self.engine.purge(space.given_up() - 1).await;
+            if plan.asks_for_purge {
+                self.engine.purge(plan.keep_from - 1).await;
             }
-            if is_heard && plan.wants_snapshot && can_snapshot {
+            if plan.asks_for_snapshot {
                 // The engine's end is reported elsewhere.
                 let _ = self.engine.compact(u64::MAX).await;
             }
         };
         // The engine's queue may be full.
         select(pin!(begin), pin!(self.engine.sleep(PAUSE))).await;
-        plan.grant == 0
+        plan.budget == 0
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const MIB: u64 = 1 << 20;
-
-    /// Returns the plan for closed segments of ten entries and 16 MiB, all applied, and 1 MiB in the open one.
-    fn of(closed: u64, [snapshot, free]: [u64; 2], covered: u64, everywhere: Option<u64>) -> Plan {
-        let closed = Vec::from_iter((1..=closed).map(|n| (10 * n - 1, 16 * MIB)));
-        let (snapshot, free) = (snapshot * MIB, Some(free * MIB));
-        let disk = DiskUsage { closed, open: MIB, segment: 16 * MIB, snapshot, free };
-        plan(&disk, Marks { applied: u64::MAX, everywhere, ..Marks::default() }, covered, true)
-    }
-
-    #[test]
-    fn a_snapshot_is_due_after_a_segment_or_after_its_own_size() {
-        let wants = |closed, snapshot| of(closed, [snapshot, 9000], 5, None).wants_snapshot;
-        assert_eq!(
-            [wants(0, 1), wants(1, 1), wants(5, 100), wants(7, 100)],
-            [false, true, false, true]
-        );
-    }
-
-    #[test]
-    fn one_segment_stays_or_four_bounds_for_a_member_that_lags() {
-        let kept = |snapshot, covered, at| of(9, [snapshot, 9000], covered, at).keep_from;
-        assert_eq!([None, Some(95), Some(65), Some(0)].map(|at| kept(1, 95, at)), [80, 80, 60, 50]);
-        assert_eq!([kept(1, 25, None), kept(100, 95, Some(0)), kept(100, 95, None)], [20, 0, 80]);
-    }
-
-    #[test]
-    fn a_disk_that_runs_short_is_purged_first_whoever_lags() {
-        assert_eq!(
-            of(3, [1, 30], 35, Some(0)),
-            Plan { keep_from: 10, wants_snapshot: false, grant: 0 }
-        );
-        assert_eq!(
-            of(3, [100, 0], 15, Some(0)),
-            Plan { keep_from: 10, wants_snapshot: true, grant: 0 }
-        );
-        assert_eq!(of(3, [1, 43], 35, Some(0)).grant, 10 * MIB);
-        // Nothing can be freed, so nothing is held back.
-        assert_eq!(of(0, [1, 0], 0, None).grant, LEAST_GRANT);
-    }
-}
+mod tests;

@@ -40,17 +40,18 @@ impl<E: Consensus> Manager<E> {
         by: &str,
         intent: &KeyIntent,
     ) -> Result<Vec<Unopened>, ManagerError> {
-        self.take_steps(by, intent).await.map_err(|error| self.name_rebuild(error))
+        self.take_steps(by, intent).await.map_err(|error| self.name_cause(error))
     }
 
-    /// Says so if a rebuild is why a call has reached its deadline.
-    fn name_rebuild(&self, error: ManagerError) -> ManagerError {
+    /// Says so if a call has failed because of a rebuild, or of an earlier I/O error.
+    fn name_cause(&self, error: ManagerError) -> ManagerError {
         match error {
             ManagerError::OutcomeUnknown if self.replica.is_rebuilding() => io::Error::new(
                 io::ErrorKind::TimedOut,
                 format!("{REBUILDING}; repeat this call afterward"),
             )
             .into(),
+            ManagerError::Failed(error) => ManagerError::Failed(self.with_first_failure(error)),
             error => error,
         }
     }
@@ -132,6 +133,12 @@ impl<E: Consensus> Manager<E> {
         });
         let (mut duties, is_unpurged) = found.await?;
         let enroll = duties.pop_if(|last| *last == Duty::EnrollRecoveryKey);
+        if self.keyring().has_exposed_rows() {
+            // The maintenance waits for this room.
+            let at = duties.iter().position(|duty| *duty == Duty::Maintain).unwrap_or(0);
+            let needs = self.replica.shortages().rebuild_needs().clone();
+            duties.splice(at..at, needs.into_iter().map(|(bytes, dir)| Duty::MakeRoom(bytes, dir)));
+        }
         members.add_to(&mut duties)?;
         if duties.is_empty() && is_unpurged {
             duties.push(Duty::Maintain);
@@ -166,7 +173,7 @@ impl<E: Consensus> Manager<E> {
     pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<BackupInfo, ManagerError> {
         let path = path.into();
         let synced = self.in_time(self.sync_after_election()).await;
-        let synced = synced.map_err(|error| without_majority(self.name_rebuild(error)))?;
+        let synced = synced.map_err(|error| without_majority(self.name_cause(error)))?;
         self.check_saved_rows(synced).await?;
         Ok(self.replica.run(move |replica| replica.backup(path)).await?.map_err(io_error)?)
     }
@@ -177,7 +184,7 @@ impl<E: Consensus> Manager<E> {
         let is_in_doubt =
             store.keyring().uses_row_keys() && SavedRows::of(store) != SavedRows::Opened;
         while is_in_doubt && store.snapshot_at().is_some_and(|at| at.index < synced) {
-            if self.replica.puts_off_snapshots() {
+            if self.replica.shortages().puts_off_snapshots() {
                 let why = "no backup was written: the disk has no room for a snapshot, which must first show that \
                            the rows can be restored; free some space, or use `backup_alone`";
                 return Err(io::Error::new(io::ErrorKind::StorageFull, why));

@@ -1,7 +1,9 @@
-//! Noticing that the leader's disk is much slower than a majority's. Its heartbeats continue, so nobody else would.
+//! Noticing that the leader's disk is much slower than a majority's.
 
 use std::collections::VecDeque;
 use std::time::Duration;
+
+use super::Progress;
 
 /// A leader hands over once it has waited this long for its own sync, and [`SLOWER`] times as long as a majority took.
 const LEAST: Duration = Duration::from_secs(3);
@@ -15,26 +17,35 @@ const TIMED: usize = 64;
 pub(super) struct Race {
     /// The end of the log at the last look. An entry from before the first may have been on its way for any time.
     end: Option<u64>,
-    /// An end of the log, when it was first seen, and the time that a majority took for it.
-    timed: VecDeque<(u64, Duration, Option<Duration>)>,
+    timed: VecDeque<Timed>,
+}
+
+/// An end of the log.
+struct Timed {
+    end: u64,
+    seen_at: Duration,
+    majority_took: Option<Duration>,
 }
 
 impl Race {
-    /// Takes [`Marks::leader`](super::Marks::leader) at the time `now`, and returns `true` if the leader should hand over.
-    pub(super) fn is_lost(&mut self, now: Duration, marks: Option<[u64; 3]>) -> bool {
-        let Some([end, synced, committed]) = marks else {
+    /// Takes the `end` of the log and a leader's progress at the time `now`, and returns `true` if it should hand over.
+    pub(super) fn is_lost(&mut self, now: Duration, end: u64, progress: Option<Progress>) -> bool {
+        let Some(Progress { synced, committed }) = progress else {
             *self = Self::default();
             return false;
         };
         if self.end.replace(end).is_some_and(|before| before < end) && self.timed.len() < TIMED {
-            self.timed.push_back((end, now, None));
+            self.timed.push_back(Timed { end, seen_at: now, majority_took: None });
         }
-        self.timed.retain(|(end, ..)| synced < *end);
+        self.timed.retain(|it| synced < it.end);
+        let mut is_lost = false;
         // Only the others can have committed what this node has not synced.
-        self.timed.iter_mut().filter(|(end, ..)| committed >= *end).fold(false, |is_lost, it| {
-            let waited = now - it.1;
-            is_lost | (waited > LEAST.max(*it.2.get_or_insert(waited) * SLOWER))
-        })
+        for it in self.timed.iter_mut().filter(|it| committed >= it.end) {
+            let waited = now - it.seen_at;
+            let majority_took = *it.majority_took.get_or_insert(waited);
+            is_lost |= waited > LEAST.max(majority_took * SLOWER);
+        }
+        is_lost
     }
 }
 
@@ -51,8 +62,9 @@ mod tests {
             before(((now + phase) / takes * takes).saturating_sub(phase + takes))
         };
         (0..3000).step_by(2).find(|now| {
-            let marks = [before(*now), synced(*now, own, 0), synced(*now, others, phase)];
-            race.is_lost(Duration::from_millis(100 * now), Some(marks))
+            let progress =
+                Progress { synced: synced(*now, own, 0), committed: synced(*now, others, phase) };
+            race.is_lost(Duration::from_millis(100 * now), before(*now), Some(progress))
         })
     }
 

@@ -3,6 +3,7 @@
 use core::fmt;
 use std::io::{self, Read, Seek, SeekFrom};
 
+use nodeseal::seal::StreamId;
 use nodeseal::{Error, Store};
 
 use crate::format::MAX_SNAPSHOT_META;
@@ -58,6 +59,10 @@ fn stream_of_another_form() -> Error {
 }
 
 impl SnapshotReader {
+    pub(super) fn id(&self) -> StreamId {
+        self.stream.info().id
+    }
+
     /// Returns the length of what the state machine wrote, in bytes.
     #[must_use]
     pub const fn len(&self) -> u64 {

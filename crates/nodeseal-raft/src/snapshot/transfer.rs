@@ -7,6 +7,7 @@ use std::future::poll_fn;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::task::{Context, Poll, ready};
 
+use nodeseal::seal::StreamId;
 use nodeseal::secret::SecretBytes;
 use nodeseal::store::SnapshotWriter;
 use nodeseal::{Error, Store};
@@ -35,7 +36,7 @@ pub struct Transfer {
 
 enum Kind {
     Receiving { incoming: Slot<Incoming>, coming: Option<Coming> },
-    Reading { outgoing: Slot<Outgoing>, len: u64 },
+    Reading { outgoing: Slot<Outgoing>, len: u64, id: StreamId },
 }
 
 /// An installed snapshot, and what was read of it last.
@@ -59,13 +60,20 @@ impl Transfer {
     }
 
     pub(super) fn reading(reader: SnapshotReader, threads: Threads) -> Self {
-        let len = reader.len();
+        let (len, id) = (reader.len(), reader.id());
         let outgoing = Outgoing { reader, start: 0, block: SecretBytes::new(), failed: None };
         Self {
             threads,
             at: 0,
-            kind: Kind::Reading { outgoing: Slot::Here(Box::new(outgoing)), len },
+            kind: Kind::Reading { outgoing: Slot::Here(Box::new(outgoing)), len, id },
         }
+    }
+
+    /// Returns the id of an installed snapshot's bytes. It is public for the adapters.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn content_id(&self) -> Option<StreamId> {
+        if let Kind::Reading { id, .. } = self.kind { Some(id) } else { None }
     }
 
     /// Reads an installed snapshot from its beginning, on a thread where `read` may block.

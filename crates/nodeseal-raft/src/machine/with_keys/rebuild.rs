@@ -11,13 +11,14 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use nodeseal::Store;
 use nodeseal::cluster::{Engine, Replica};
+use nodeseal::fs::is_full;
 use nodeseal::keyring::{HeldRowKeys, RowKeys};
 use nodeseal::store::RebuildRoom;
 
 use super::{WithKeys, invalid};
 use crate::format::{Entry, parts};
 use crate::machine::{Application, Reply, SavedRows, SnapshotBuilder, last_index};
-use crate::threads::{Space, is_full};
+use crate::threads::Shortages;
 use crate::{Data, NodeId, Snapshot, Transfer, io_error};
 
 /// The reason why a rebuild waits.
@@ -81,7 +82,7 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
 
     async fn rebuild(&mut self) -> io::Result<()> {
         let (replica, last) = (self.replica().clone(), last_index(self.covers()).unwrap_or(0));
-        let (held, _work) = (replica.store().keyring().hold_row_keys(), replica.space().work());
+        let (held, _work) = (replica.store().keyring().hold_row_keys(), replica.budget().work());
         // The builder first, because it needs the application.
         let builder = self.snapshot_builder().await;
         let mut application = self.take()?;
@@ -121,9 +122,9 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
         snapshot: Transfer,
         last: u64,
     ) -> io::Result<A> {
-        let space = Arc::clone(self.replica().space());
+        let shortages = Arc::clone(self.replica().shortages());
         let prepare =
-            move |replica: &_, store: &_| Ok(prepare_row_key((replica, store, &space), true));
+            move |replica: &_, store: &_| Ok(prepare_row_key((replica, store, &shortages), true));
         self.replica().on_store(prepare).await??;
         let loaded = snapshot.load(move |from| {
             application.load(&mut parts::split(from)?.1, last).map(|()| application)
@@ -134,18 +135,18 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
 
 /// Makes the key for the next rows. If it `is_needed` now, this waits out a shortage, because an error stops the node.
 pub(super) fn prepare_row_key(
-    (replica, store, space): (&Replica<Engine>, &Store, &Space),
+    (replica, store, shortages): (&Replica<Engine>, &Store, &Shortages),
     is_needed: bool,
 ) -> io::Result<()> {
     if is_needed {
-        return space.patience(store).blocking(|| replica.prepare_row_key()).map_err(io_error);
+        return shortages.patience(store).blocking(|| replica.prepare_row_key()).map_err(io_error);
     }
     drop(replica.prepare_row_key());
     Ok(())
 }
 
 /// Returns `true` if the rows are exposed, unless the reason for which the last attempt was put off remains.
-pub(super) fn is_due(store: &Store, put_off: Option<PutOff>) -> bool {
+pub(super) fn is_due(store: &Store, shortages: &Shortages, put_off: Option<PutOff>) -> bool {
     store.keyring().has_exposed_rows()
         && match put_off {
             None => true,
@@ -154,7 +155,7 @@ pub(super) fn is_due(store: &Store, put_off: Option<PutOff>) -> bool {
                 let lacks = needs.lacks(&room);
                 let has_room = lacks.is_empty();
                 if !has_room {
-                    store.keyring().set_rows_lack(lacks);
+                    *shortages.rebuild_needs() = lacks;
                 }
                 has_room
             }),
@@ -170,7 +171,9 @@ async fn build_with_room<N: NodeId, M: Data>(
     let write = write.into_inner().unwrap_or_else(PoisonError::into_inner);
     let (store, measured) = (replica.store(), Arc::new(OnceLock::new()));
     // The free space may not show why the last attempt has failed, as under a quota.
-    if let Some(earlier @ PutOff::Room(_)) = earlier.filter(|_| replica.puts_off_snapshots()) {
+    if let Some(earlier @ PutOff::Room(_)) =
+        earlier.filter(|_| replica.shortages().puts_off_snapshots())
+    {
         return Ok(Err(earlier));
     }
     let room = match replica.threads.run(Store::rebuild_room).await?.map_err(io_error) {
@@ -195,10 +198,10 @@ async fn build_with_room<N: NodeId, M: Data>(
     let is_full = built.as_ref().is_err_and(is_full);
     let mut lacks = if is_full { needs.lacks(&room) } else { Vec::new() };
     if is_full && lacks.is_empty() {
-        replica.put_off_snapshots(true);
+        replica.shortages().put_off_snapshots();
         lacks.push(needs.ask_beside_log(&room));
     }
-    store.keyring().set_rows_lack(lacks);
+    *replica.shortages().rebuild_needs() = lacks;
     match built {
         Err(error) if store.is_shortage(&error) => Ok(Err(PutOff::Room(needs))),
         built => built.map(Ok),

@@ -63,7 +63,7 @@ impl Transfer {
         out: &mut [u8],
     ) -> Poll<io::Result<usize>> {
         let Self { threads, at, kind } = self;
-        let Kind::Reading { outgoing: slot, len } = kind else {
+        let Kind::Reading { outgoing: slot, len, .. } = kind else {
             return Poll::Ready(Err(io::ErrorKind::PermissionDenied.into()));
         };
         if *at >= *len || out.is_empty() {
