@@ -57,6 +57,24 @@ tests:
           - { labels: '{alertname="NodesealNotReady", instance="loop"}', value: 1 }
           - { labels: '{alertname="NodesealNeedsRestart", instance="dead"}', value: 1 }
 
+  - name: a ready leader that takes no write, until it does, but not a short pause or a removed node
+    interval: 1m
+    input_series:
+      - { series: 'up{job="prod", instance="stuck"}', values: 1x10 }
+      - { series: 'up{job="prod", instance="pause"}', values: 1x10 }
+      - { series: 'nodeseal_ready{job="prod", instance="stuck"}', values: 1x10 }
+      - { series: 'nodeseal_problem{job="prod", instance="stuck", kind="writes_stuck"}', values: 0 1 1 1 0x6 }
+      - { series: 'nodeseal_problem{job="prod", instance="pause", kind="writes_stuck"}', values: 0 0 0 1 0x6 }
+      - { series: 'nodeseal_problem{job="prod", instance="removed", kind="writes_stuck"}', values: 1 stale }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples:
+          - { labels: '{alertname="NodesealWritesStuck", instance="stuck"}', value: 1 }
+      - expr: *firing
+        eval_time: 5m
+        exp_samples: []
+
   - name: autolock is off, also after a missed scrape
     interval: 1m
     input_series:

@@ -68,6 +68,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is locked, is held up, is behind or has no leader."
 
+      - alert: NodesealWritesStuck
+        # The node has already waited for 30 seconds.
+        expr: last_over_time(nodeseal_problem{kind="writes_stuck"}[10m]) == 1 and on (job, instance) up
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} leads, but its cluster takes no write."
+
       - alert: NodesealAutolockOff
         expr: last_over_time(nodeseal_problem{kind="autolock_off"}[1h]) == 1 and on (job, instance) up
         labels: { severity: critical }
