@@ -8,16 +8,15 @@
 )]
 #![allow(unreachable_pub, reason = "a program of several files")]
 
-mod cluster;
 #[path = "../../../../tests/adapters/fixture.rs"]
 mod fixture;
+#[cfg(feature = "network")]
 mod managers;
 mod own;
 mod release;
 mod suite;
 mod support;
-mod versions;
 
 // For the tests that both adapters share.
-use nodeseal_openraft10 as adapter;
-use openraft::errors;
+#[cfg(feature = "network")]
+use {nodeseal_openraft10 as adapter, openraft::errors};

@@ -1,4 +1,4 @@
-//! Managers with secrets.
+//! Managers with our own state machine, which holds secrets.
 
 #[path = "../../../../tests/adapters/calls.rs"]
 mod calls;
@@ -16,7 +16,6 @@ mod survivor;
 mod types;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::Future;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -25,17 +24,12 @@ use nodeseal::fs::SimFs;
 use nodeseal::keyring::Location;
 use nodeseal::{Identity, Store};
 use nodeseal_openraft10::{
-    ClusterCommand, ClusterOutcome, Forward, LogStore, Manager, StateMachine, Transfer,
-    check_leader, write_as_leader,
+    ClusterCommand, ClusterOutcome, Forward, LogStore, Manager, StateMachine, Transport, config,
 };
-use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
-use openraft::raft::{
-    AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
-};
-use openraft::storage::Snapshot;
-use openraft::type_config::alias::{LogIdOf, SnapshotOf, VoteOf};
-use openraft::{AnyError, BasicNode, Config, Membership, OptionalSend, Raft};
+use nodeseal_raft::Wire;
+use openraft::network::RaftNetworkFactory;
+use openraft::type_config::alias::LogIdOf;
+use openraft::{BasicNode, Membership, Raft};
 use openraft_rt_tokio::TokioRuntime;
 
 // The other tests use the other kind of leader ids.
@@ -48,46 +42,60 @@ openraft::declare_raft_types!(
 );
 
 /// The managers that are up.
-#[derive(Clone, Default)]
-struct Network(Arc<Mutex<BTreeMap<u64, Manager<Types, Self>>>>);
+type Up = Arc<Mutex<BTreeMap<u64, Manager<Types, Network>>>>;
+type Wrapped = nodeseal_openraft10::Network<Up>;
 
-struct Link(Network, u64);
+impl Transport<Types> for Up {
+    type Connection = u64;
 
-impl Network {
-    fn manager(&self, id: u64) -> Result<Manager<Types, Self>, Unreachable<Types>> {
-        let manager = self.0.lock().unwrap().get(&id).cloned();
-        manager.ok_or_else(|| Unreachable::new(&AnyError::error("it is down")))
+    async fn connect(&self, id: &u64, _: &BasicNode) -> io::Result<u64> {
+        Ok(*id)
     }
 
+    async fn call(&self, to: &mut u64, request: &[u8]) -> io::Result<Vec<u8>> {
+        let manager = self.lock().unwrap().get(to).cloned();
+        Ok(manager.ok_or(io::ErrorKind::ConnectionRefused)?.answer(request).await)
+    }
+}
+
+/// The adapter's network, with the calls that the tests of both adapters expect.
+#[derive(Clone)]
+struct Network(Up, Wrapped);
+
+impl Default for Network {
+    fn default() -> Self {
+        let up = Up::default();
+        Self(Arc::clone(&up), Wrapped::new(up))
+    }
+}
+
+impl Network {
     /// Starts a manager that runs its maintenance only when the test calls it.
     async fn start(&self, id: u64, store: Store) -> Manager<Types, Self> {
         self.start_with(id, store, "/audit.log".into()).await
     }
 
     async fn start_with(&self, id: u64, store: Store, audit: PathBuf) -> Manager<Types, Self> {
-        let config = Config {
-            heartbeat_interval: 150,
-            election_timeout_min: 600,
-            election_timeout_max: 1200,
-            install_snapshot_timeout: 5000,
-            ..Config::default()
-        };
-        let config = Arc::new(config.validate().unwrap());
         let log = LogStore::new(store).unwrap();
         let machine = StateMachine::start(&log, audit).await.unwrap();
         let replica = machine.replica().clone();
-        let raft = Raft::new(id, config, self.clone(), log, machine).await.unwrap();
-        let manager = Manager::new(raft, replica, self.clone());
+        let network = self.clone().for_node(replica.wire().unwrap());
+        let raft = Raft::new(id, config().into(), network.clone(), log, machine).await.unwrap();
+        let manager = Manager::new(raft, replica, network);
         self.0.lock().unwrap().insert(id, manager.clone());
         manager
     }
 }
 
 impl RaftNetworkFactory<Types> for Network {
-    type Network = Link;
+    type Network = <Wrapped as RaftNetworkFactory<Types>>::Network;
 
-    async fn new_client(&mut self, to: u64, _: &BasicNode) -> Link {
-        Link(self.clone(), to)
+    async fn new_client(&mut self, to: u64, node: &BasicNode) -> Self::Network {
+        self.1.new_client(to, node).await
+    }
+
+    async fn new_heartbeat_client(&mut self, to: u64, node: &BasicNode) -> Self::Network {
+        self.1.new_heartbeat_client(to, node).await
     }
 }
 
@@ -95,56 +103,14 @@ impl Forward<Types> for Network {
     async fn forward(
         &self,
         leader: u64,
-        _: BasicNode,
+        node: BasicNode,
         command: ClusterCommand,
     ) -> io::Result<Option<ClusterOutcome>> {
-        let Ok(leader) = self.manager(leader) else { return Ok(None) };
-        write_as_leader(leader.raft(), command).await
-    }
-}
-
-fn failed(error: impl std::error::Error + 'static) -> NetworkError<Types> {
-    NetworkError::new(&error)
-}
-
-impl RaftNetworkV2<Types> for Link {
-    type SnapshotData = Transfer;
-
-    async fn append_entries(
-        &mut self,
-        request: AppendEntriesRequest<Types>,
-        _: RPCOption,
-    ) -> Result<AppendResult<Types>, RPCError<Types>> {
-        let peer = self.0.manager(self.1)?;
-        check_leader(peer.raft(), &request).await.map_err(failed)?;
-        Ok(peer.raft().append_entries(request).await.map_err(failed)?)
+        self.1.forward(leader, node, command).await
     }
 
-    async fn vote(
-        &mut self,
-        request: VoteRequest<Types>,
-        _: RPCOption,
-    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        Ok(self.0.manager(self.1)?.raft().vote(request).await.map_err(failed)?)
-    }
-
-    async fn full_snapshot(
-        &mut self,
-        vote: VoteOf<Types>,
-        snapshot: SnapshotOf<Types, Transfer>,
-        _: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
-        _: RPCOption,
-    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let (Snapshot { meta, snapshot: mut data }, peer) = (snapshot, self.0.manager(self.1)?);
-        let mut received = peer.snapshots().begin().await.map_err(failed)?;
-        let (mut at, mut piece) = (0, [0; 4096]);
-        while let len @ 1.. = data.read(&mut piece).await.map_err(failed)? {
-            received.receive(at, &piece[..len]).await.map_err(failed)?;
-            at += len as u64;
-        }
-        received.finish(at).await.map_err(failed)?;
-        let snapshot = Snapshot { meta, snapshot: received };
-        Ok(peer.raft().install_full_snapshot(vote, snapshot).await.map_err(failed)?)
+    fn for_node(self, wire: Wire) -> Self {
+        Self(self.0, self.1.for_node(wire))
     }
 }
 

@@ -18,6 +18,7 @@ mod released;
 mod restore;
 mod row_keys;
 mod rows;
+mod versions;
 mod wire;
 
 use std::sync::Arc;

@@ -18,7 +18,7 @@ pub const DATABASE: &str = "/database";
 
 #[derive(Debug, Default)]
 pub struct State {
-    files: SimFs,
+    pub files: SimFs,
     pub size: AtomicU64,
     /// The free space for the database, if that has a disk of its own.
     pub database_free: Mutex<Option<u64>>,

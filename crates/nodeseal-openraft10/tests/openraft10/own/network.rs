@@ -1,8 +1,10 @@
 //! Clusters on the adapter's own network, over a transport inside this process.
 
+mod bare;
 mod elections;
 mod messages;
 mod released;
+mod restarts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -14,8 +16,8 @@ use nodeseal::fs::SimFs;
 use nodeseal::keyring::Way;
 use nodeseal::{Alert, NodeDir, Protector, UnlockKey};
 use nodeseal_openraft10::{MAX_REQUEST, Network, Rejoin, Transport, WithKeys, config, unlock};
-use openraft::BasicNode;
 use openraft::async_runtime::watch::WatchReceiver;
+use openraft::{BasicNode, Config, RaftTypeConfig};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::disk::Disk;
@@ -45,10 +47,10 @@ struct Line {
 
 struct Plug(Arc<BTreeMap<u64, Line>>);
 
-impl Transport<Types> for Plug {
+impl<C: RaftTypeConfig<NodeId = u64>> Transport<C> for Plug {
     type Connection = u64;
 
-    async fn connect(&self, id: &u64, _: &BasicNode) -> io::Result<u64> {
+    async fn connect(&self, id: &u64, _: &C::Node) -> io::Result<u64> {
         Ok(*id)
     }
 
@@ -91,10 +93,21 @@ struct Node {
     alerts: Arc<Mutex<Vec<Alert>>>,
 }
 
+impl Node {
+    fn on(id: u64, files: &SimFs) -> Self {
+        let (disk, alerts) = (Disk::of(files, u64::MAX / 4), Arc::<Mutex<Vec<_>>>::default());
+        let inbox = Arc::clone(&alerts);
+        let dir = disk.dir(id, move |alert| inbox.lock().unwrap().push(alert));
+        Self { disk, dir, rows: Rows::default(), alerts }
+    }
+}
+
 struct Cluster {
     lines: Arc<BTreeMap<u64, Line>>,
     nodes: BTreeMap<u64, Node>,
     key: UnlockKey,
+    /// For the nodes that start next.
+    config: Config,
 }
 
 async fn until(holds: impl AsyncFn() -> bool) {
@@ -111,15 +124,13 @@ impl Cluster {
     async fn started(count: u64) -> Self {
         let key = UnlockKey::generate().unwrap();
         let node = |id| {
-            let (disk, alerts) =
-                (Disk::of(&SimFs::new(), u64::MAX / 4), Arc::<Mutex<Vec<_>>>::default());
-            let inbox = Arc::clone(&alerts);
-            let dir = disk.dir(id, move |alert| inbox.lock().unwrap().push(alert));
-            dir.create(Protector::unlock_key(&key), &[]).unwrap();
-            (id, Node { disk, dir, rows: Rows::default(), alerts })
+            let node = Node::on(id, &SimFs::new());
+            node.dir.create(Protector::unlock_key(&key), &[]).unwrap();
+            (id, node)
         };
         let lines = Arc::new((1..=count).map(|id| (id, Line::default())).collect());
-        let mut cluster = Self { lines, nodes: (1..=count).map(node).collect(), key };
+        let mut cluster =
+            Self { lines, nodes: (1..=count).map(node).collect(), key, config: config() };
         for id in 1..=count {
             cluster.start(id).await;
         }
@@ -129,15 +140,21 @@ impl Cluster {
     /// Returns voters that are ready, of which node 1 leads.
     async fn of(count: u64) -> Self {
         let cluster = Self::started(count).await;
-        let first = cluster.manager(1);
+        cluster.found(count).await;
+        cluster
+    }
+
+    /// Makes the first `count` nodes voters, and waits until they are ready.
+    async fn found(&self, count: u64) {
+        let first = self.manager(1);
         first.raft().initialize(BTreeMap::from([(1, BasicNode::default())])).await.unwrap();
         first.maintain().await.unwrap();
         for id in 2..=count {
             first.raft().add_learner(id, BasicNode::default(), true).await.unwrap();
         }
         first.raft().change_membership(BTreeSet::from_iter(1..=count), false).await.unwrap();
-        until(async || cluster.nodes.values().all(|it| it.dir.health().to_string() == "ok")).await;
-        cluster
+        until(async || (1..=count).all(|id| self.nodes[&id].dir.health().to_string() == "ok"))
+            .await;
     }
 
     async fn start(&mut self, id: u64) {
@@ -146,7 +163,8 @@ impl Cluster {
         let keyring = unlock(&node.dir, Some(key)).await.unwrap();
         node.rows = Rows::default();
         let (network, rows) = (Network::new(Plug(Arc::clone(&self.lines))), node.rows.clone());
-        let manager = Manager::open_with(id, config().into(), network, &node.dir, keyring, rows);
+        let config = self.config.clone().into();
+        let manager = Manager::open_with(id, config, network, &node.dir, keyring, rows);
         let manager = manager.await.unwrap();
         *self.lines[&id].manager.lock().unwrap() = Some(manager);
     }

@@ -52,7 +52,7 @@ struct State<C: App> {
 
 #[derive(Clone)]
 pub struct Machine<C: App> {
-    pub snapshots: Snapshots<C>,
+    snapshots: Snapshots<C>,
     state: Arc<Mutex<State<C>>>,
 }
 

@@ -15,12 +15,10 @@ const WORKING: u8 = 1;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_node_answers_a_released_leader_as_the_release_did_and_gets_its_state() {
     let key = UnlockKey::from_key(SecretKey::init(|key| key.fill(5)));
-    let disk = Disk::of(&SimFs::new(), u64::MAX / 4);
-    let dir = disk.dir(2, drop);
-    dir.create(Protector::unlock_key(&key), &[]).unwrap();
-    let node = Node { disk, dir, rows: Rows::default(), alerts: Arc::default() };
+    let node = Node::on(2, &SimFs::new());
+    node.dir.create(Protector::unlock_key(&key), &[]).unwrap();
     let lines = Arc::new([1, 2].map(|id| (id, Line::default())).into());
-    let mut cluster = Cluster { lines, nodes: [(2, node)].into(), key };
+    let mut cluster = Cluster { lines, nodes: [(2, node)].into(), key, config: config() };
     cluster.start(2).await;
 
     let (sent, manager) = (unpack("3a447242", "network"), cluster.manager(2));
