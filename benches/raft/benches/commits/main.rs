@@ -1,16 +1,19 @@
 //! Committed writes through openraft, sealed and in plaintext. It needs Linux:
 //! `cargo bench --manifest-path benches/raft/Cargo.toml --bench commits`.
 //!
-//! An argument selects the rows that contain it, such as `-- '2 ms | 1 |'`, `-- restart`, `-- leak` or `-- checked`.
-//! `ROUNDS` sets the number of rounds. Each run has a process of its own, so that its memory is its own.
+//! An argument selects the rows that contain it, such as `-- '2 ms | 1 |'`, `-- Network`, `-- state`, `-- restart`,
+//! `-- leak` or `-- checked`. `ROUNDS` sets the number of rounds, and `TURN_MS` the length of a turn, so
+//! `ROUNDS=1 TURN_MS=100` is a brief trial. A turn of less than a second has no snapshot.
+//! Each run has a process of its own, so that its memory is its own.
 //! With `OTHER_BUILD`, the path of this program in another build, the sealed log takes turns with that build's instead.
 //! Each build writes to its own target directory, so build both into the same one.
 #![allow(unreachable_pub, reason = "a program of several files")]
 #![allow(clippy::cast_precision_loss, reason = "statistics")]
 
-#[allow(dead_code, reason = "the peers take no snapshots")]
+#[allow(dead_code, reason = "the peers keep their snapshots in files")]
 #[path = "../../../../examples/move-in/src/old/disk.rs"]
 mod disk;
+mod links;
 mod node;
 mod on_raft_log;
 mod peer;
@@ -26,7 +29,7 @@ use postcard::{from_bytes as decode, to_stdvec as encode};
 
 use node::Engine;
 use nodeseal::hazmat;
-use runs::{Load, Run};
+use runs::{Load, REPLAYED, Run, Trace};
 
 type Result<T = (), E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
 
@@ -51,15 +54,21 @@ fn measure(run: Run, engines: &[Engine]) -> Result<Vec<Vec<f64>>> {
     take_turns(run, &Vec::from_iter(engines.iter().map(|engine| (own.as_path(), *engine))))
 }
 
-/// Lets the programs' engines take turns, and returns the median of each figure for each of them.
+/// Lets the programs' engines take turns, and returns the median of each figure for each of them. The first is a
+/// sealed one.
 fn take_turns(run: Run, engines: &[(&Path, Engine)]) -> Result<Vec<Vec<f64>>> {
     let rounds = env::var("ROUNDS").map_or(Ok(3), |text| text.parse::<u8>());
     let rounds = usize::from(rounds.ok().filter(|n| *n > 0).ok_or("ROUNDS must be from 1 to 255")?);
     let mut all = vec![Vec::<Vec<f64>>::new(); engines.len()];
     for _ in 0..rounds {
+        let mut first = None::<Trace>;
         for ((program, engine), figures) in engines.iter().zip(&mut all) {
-            let answer = ask(program, &serde_json::to_string(&(run, engine))?)?;
-            figures.push(serde_json::from_slice(&answer)?);
+            let is_peer = !matches!(engine, Engine::Sealed | Engine::Checked);
+            let question = (run, engine, first.as_ref().filter(|_| is_peer));
+            let answer = ask(program, &serde_json::to_string(&question)?)?;
+            let (found, trace) = serde_json::from_slice(&answer)?;
+            figures.push(found);
+            first.get_or_insert(trace);
         }
     }
     let median = |runs: &[Vec<f64>], figure: usize| {
@@ -96,8 +105,8 @@ fn main() -> Result {
             print!("{}", hazmat::kernel());
             return Ok(());
         }
-        let (run, engine): (Run, Engine) = serde_json::from_str(&asked)?;
-        println!("{:?}", run.on(engine)?);
+        let (run, engine, sealed): (Run, _, _) = serde_json::from_str(&asked)?;
+        println!("{}", serde_json::to_string(&run.on(engine, sealed)?)?);
         return Ok(());
     }
     let filter = env::args().skip(1).find(|argument| argument != "--bench").unwrap_or_default();
@@ -113,14 +122,14 @@ fn main() -> Result {
     );
     println!(
         "| fsync | nodes | clients | command | writes/s | against raft-log | against redb | p99, ms \
-         | processor, µs | fsyncs per write | peak MB |\n|{}",
-        "---|".repeat(11)
+         | processor, µs | fsyncs per write | snapshots | bytes written per write | peak MB |\n|{}",
+        "---|".repeat(13)
     );
     for load in loads {
         let found = measure(Run::Writes(load), &ENGINES)?;
         let better = if found[2][0] >= found[3][0] { 2 } else { 3 };
         let ratios = [better, 1].map(|peer| format!("{:.2}×", found[0][0] / found[peer][0]));
-        let pairs = [(1, 1), (4, 0), (2, 2)]
+        let pairs = [(1, 1), (4, 0), (2, 2), (5, 0), (6, 0)]
             .map(|(n, digits)| format!("{:.digits$} / {:.digits$}", found[0][n], found[better][n]));
         println!(
             "| {load} | {:.0} | {} | {} | {:.0} |",
@@ -133,7 +142,7 @@ fn main() -> Result {
     }
     if "checked".contains(&filter) {
         println!("\n`Manager::write` against `client_write`:");
-        for load in Load::all() {
+        for load in Load::grid() {
             let found = measure(Run::Writes(load), &[Engine::Checked, Engine::Sealed])?;
             println!("| {load} | {:.2}× |", found[0][0] / found[1][0]);
         }
@@ -142,7 +151,7 @@ fn main() -> Result {
         let found = measure(Run::Restart, &ENGINES[..2])?;
         let (ours, redb) = (&found[0], &found[1]);
         println!(
-            "\nrestart with 100,000 entries, sealed / redb: {:.2} / {:.2} s ({:.2}×), {} / {} fsyncs",
+            "\nrestart with {REPLAYED} entries, sealed / redb: {:.3} / {:.3} s ({:.2}×), {} / {} fsyncs",
             ours[0],
             redb[0],
             redb[0] / ours[0],

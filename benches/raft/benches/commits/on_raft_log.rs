@@ -145,7 +145,7 @@ impl RaftLogStorage<Types> for OnRaftLog {
         Err(Unsupported.into())
     }
 
-    async fn purge(&mut self, _: LogIdOf<Types>) -> io::Result<()> {
-        Err(Unsupported.into())
+    async fn purge(&mut self, to: LogIdOf<Types>) -> io::Result<()> {
+        self.write().purge(Postcard(to)).map(drop)
     }
 }
