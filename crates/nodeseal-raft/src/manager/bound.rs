@@ -60,6 +60,8 @@ fn plan(Facts { disk, marks, given_up, is_waiting, unfit }: Facts) -> Plan {
 
     let (mut keep_from, mut uncovered, mut first_applied) = (0, 0, false);
     let mut is_purging = true;
+    // It leaves out the first closed segment with an uncovered entry, which may be almost all covered.
+    let mut since_snapshot = disk.open;
     for &(last, bytes) in &disk.closed {
         let is_needed = marks.everywhere.is_some_and(|end| end <= last);
         let keep = if is_needed { FOR_LAGGARDS * bound } else { unit };
@@ -67,6 +69,7 @@ fn plan(Facts { disk, marks, given_up, is_waiting, unfit }: Facts) -> Plan {
         if is_purging {
             (keep_from, size) = (last + 1, size - bytes);
         } else if last >= marks.covered {
+            since_snapshot += if uncovered > 0 { bytes } else { 0 };
             uncovered += bytes;
             first_applied |= last < marks.applied;
         }
@@ -76,7 +79,8 @@ fn plan(Facts { disk, marks, given_up, is_waiting, unfit }: Facts) -> Plan {
         None if can_free => 0,
         spare => spare.unwrap_or(0).max(LEAST_BUDGET),
     };
-    let mut wants_snapshot = first_applied && (size > room || uncovered >= bound);
+    let has_grown = uncovered >= unit && since_snapshot >= disk.snapshot;
+    let mut wants_snapshot = first_applied && (size > room || has_grown);
 
     // Only a node that rejoins raises the term so far. It needs a snapshot from after that, in place of the log.
     let precedes_rejoin =

@@ -17,7 +17,7 @@ fn facts(closed: u64, [snapshot, free]: [u64; 2], covered: u64, everywhere: Opti
 #[test]
 fn a_snapshot_is_due_after_a_segment_or_after_its_own_size() {
     let asks = |closed, snapshot| plan(facts(closed, [snapshot, 9000], 5, None)).asks_for_snapshot;
-    assert_eq!([asks(0, 1), asks(1, 1), asks(5, 100), asks(7, 100)], [false, true, false, true]);
+    assert_eq!([asks(0, 1), asks(1, 1), asks(7, 100), asks(8, 100)], [false, true, false, true]);
 }
 
 #[test]
