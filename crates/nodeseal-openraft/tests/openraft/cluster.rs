@@ -3,7 +3,6 @@
 //! By hand, longer: `NODESEAL_CHAOS_SECONDS=600 cargo test --release --test openraft chaos -- --ignored --nocapture`
 
 mod chaos;
-#[path = "../../../../tests/adapters/client.rs"]
 mod client;
 mod members;
 mod reads;

@@ -19,17 +19,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use nodeseal::fs::SimFs;
 use nodeseal::keyring::Location;
 use nodeseal::{Identity, Store};
 use nodeseal_openraft10::{
-    ClusterCommand, ClusterOutcome, Forward, LogStore, Manager, StateMachine, Transport, config,
+    ClusterCommand, ClusterOutcome, Forward, LogStore, Manager, NetworkContext, StateMachine,
+    Transport, config,
 };
-use nodeseal_raft::Wire;
-use openraft::network::RaftNetworkFactory;
+use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
+use openraft::raft::VoteRequest;
 use openraft::type_config::alias::LogIdOf;
-use openraft::{BasicNode, Membership, Raft};
+use openraft::{BasicNode, Membership, Raft, Vote};
 use openraft_rt_tokio::TokioRuntime;
 
 // The other tests use the other kind of leader ids.
@@ -79,7 +81,7 @@ impl Network {
         let log = LogStore::new(store).unwrap();
         let machine = StateMachine::start(&log, audit).await.unwrap();
         let replica = machine.replica().clone();
-        let network = self.clone().for_node(replica.wire().unwrap());
+        let network = self.clone().for_node(replica.network_context().unwrap());
         let raft = Raft::new(id, config().into(), network.clone(), log, machine).await.unwrap();
         let manager = Manager::new(raft, replica, network);
         self.0.lock().unwrap().insert(id, manager.clone());
@@ -109,8 +111,8 @@ impl Forward<Types> for Network {
         self.1.forward(leader, node, command).await
     }
 
-    fn for_node(self, wire: Wire) -> Self {
-        Self(self.0, self.1.for_node(wire))
+    fn for_node(self, context: NetworkContext) -> Self {
+        Self(self.0, self.1.for_node(context))
     }
 }
 
@@ -131,4 +133,15 @@ fn membership(
 
 fn log_id(term: u64, node: u64, index: u64) -> LogIdOf<Types> {
     openraft::testing::log_id::<Types>(term, node, index)
+}
+
+#[tokio::test]
+async fn a_network_that_a_wrapper_has_left_unbound_fails_its_calls_and_names_the_method() {
+    let mut network = Network::default();
+    let forwarded = network.forward(2, BasicNode::default(), ClusterCommand::default()).await;
+    assert!(forwarded.unwrap_err().to_string().contains("for_node"));
+    let mut client = network.new_client(2, &BasicNode::default()).await;
+    let request = VoteRequest::new(Vote::new(1, 1), None);
+    let voted = client.vote(request, RPCOption::new(Duration::from_secs(1))).await;
+    assert!(voted.unwrap_err().to_string().contains("for_node"));
 }

@@ -39,6 +39,46 @@ macro_rules! shortages {
         }
 
         #[tokio::test(flavor = "multi_thread")]
+        async fn many_small_entries_cause_no_snapshot() {
+            let group = Group::made(1);
+            let (manager, _) = group.found().await;
+            well(&group.dirs).await;
+            let covered =
+                async || manager.raft().get_snapshot().await.unwrap().map(|it| it.meta.last_log_id);
+            let before = covered().await;
+            // openraft's default asks for a snapshot after 5,000.
+            for _ in 0..30 {
+                let writes = (0..200).map(|_| manager.write(scratch(1)));
+                futures_util::future::try_join_all(writes)
+                    .await
+                    .unwrap()
+                    .into_iter()
+                    .for_each(|it| drop(it.unwrap()));
+            }
+            assert_eq!(covered().await, before);
+        }
+
+        #[tokio::test(flavor = "multi_thread")]
+        async fn an_idle_leader_replaces_its_log_by_a_snapshot_after_a_rejoin_has_raised_the_term()
+        {
+            let group = Group::made(1);
+            let (manager, _) = group.found().await;
+            well(&group.dirs).await;
+            let (vote, entries) = (raft::Vote::new_committed(1_000_100, 2), Vec::new());
+            let raised = raft::raft::AppendEntriesRequest {
+                vote,
+                prev_log_id: None,
+                entries,
+                leader_commit: None,
+            };
+            drop(manager.raft().append_entries(raised).await.unwrap());
+            let waiting = manager.raft().wait(Some(Duration::from_secs(120)));
+            let purged = waiting
+                .metrics(|it| it.purged.is_some_and(|id| id.leader_id.term > 1_000_100), "a purge");
+            purged.await.unwrap();
+        }
+
+        #[tokio::test(flavor = "multi_thread")]
         async fn a_disk_below_the_bound_never_fills_also_while_a_member_lags() {
             let mut group = Group::made(2);
             let (leader, _, disk) = on_disk(&mut group, 12 * MIB).await;

@@ -75,14 +75,7 @@ impl Cluster {
         assert!(LogStore::<Types>::new(store.clone()).is_err(), "it could vote");
         let rejoin = Arc::new(Rejoin::new(3, store.clone()).unwrap());
         *self.lines[&3].rejoin.lock().unwrap() = Some(Arc::clone(&rejoin));
-        until(async || {
-            for manager in [1, 2].map(|id| self.manager(id)) {
-                manager.raft().trigger().snapshot().await.unwrap();
-                manager.raft().trigger().purge_log(u64::MAX).await.unwrap();
-            }
-            timeout(Duration::from_millis(200), rejoin.done()).await.is_ok()
-        })
-        .await;
+        timeout(Duration::from_secs(120), rejoin.done()).await.unwrap();
         assert_eq!(store.accepted(), []);
         drop((store, rejoin, self.lines[&3].rejoin.lock().unwrap().take()));
         self.start(3).await;
