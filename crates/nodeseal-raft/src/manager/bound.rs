@@ -55,8 +55,9 @@ fn plan(Facts { disk, marks, given_up, is_waiting, unfit }: Facts) -> Plan {
     let room = (size + free).saturating_sub(margin);
 
     // Once somebody has made room, the log must not take it before the next attempt.
-    let unfit = unfit.map(|it| Unfit { least_free: it.least_free.min(free), ..it });
-    let unfit = unfit.filter(|it| free - it.least_free <= unit / 2);
+    let seen_free = disk.free.unwrap_or(0);
+    let unfit = unfit.map(|it| Unfit { least_free: it.least_free.min(seen_free), ..it });
+    let unfit = unfit.filter(|it| seen_free - it.least_free <= unit / 2);
 
     let (mut keep_from, mut uncovered, mut first_applied) = (0, 0, false);
     let mut is_purging = true;

@@ -47,6 +47,10 @@ fn a_snapshot_that_did_not_fit_is_tried_again_once_there_is_more_room() {
     });
     let put_off = (false, LEAST_BUDGET);
     assert_eq!(steps, [put_off, put_off, put_off, (true, 0)]);
+
+    let mut unknown = facts(1, [1, 0], 5, None);
+    (unknown.disk.free, unknown.unfit) = (None, Some(Unfit { at: Instant::now(), least_free: 0 }));
+    assert!(!plan(unknown).asks_for_snapshot, "space that cannot be seen is not more room");
 }
 
 #[test]
