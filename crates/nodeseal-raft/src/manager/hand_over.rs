@@ -32,7 +32,9 @@ impl<E: Consensus> Manager<E> {
             if (is_slow || is_held_up) && self.engine.hand_over().await {
                 // A shortage has an alert of its own.
                 alerted.raise(dir, is_slow.then_some(Alert::DiskSlow));
-                (race, has_yielded) = (Race::default(), is_short);
+                race = Race::default();
+                // The request may have been lost.
+                has_yielded = is_short && self.engine.marks().is_some_and(|it| !it.leads());
                 self.engine.sleep(HANDED_OVER).await;
             }
             self.engine.sleep(LOOK).await;
