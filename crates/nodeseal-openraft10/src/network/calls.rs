@@ -66,7 +66,7 @@ impl<C: Types, T: Transport<C>> Client<C, T> {
         })
     }
 
-    async fn append(
+    pub(super) async fn append(
         &mut self,
         context: &NetworkContext,
         request: AppendEntriesRequest<C>,
