@@ -57,12 +57,17 @@ tests:
           - { labels: '{alertname="NodesealNotReady", instance="loop"}', value: 1 }
           - { labels: '{alertname="NodesealNeedsRestart", instance="dead"}', value: 1 }
 
-  - name: a ready leader that takes no write, until it does, but not a short pause or a removed node
+  - name: a ready leader that takes no write, until it does, but not a short pause, a deposed leader or a removed node
     interval: 1m
     input_series:
       - { series: 'up{job="prod", instance="stuck"}', values: 1x10 }
       - { series: 'up{job="prod", instance="pause"}', values: 1x10 }
+      - { series: 'up{job="prod", instance="deposed"}', values: 1x10 }
       - { series: 'nodeseal_ready{job="prod", instance="stuck"}', values: 1x10 }
+      - { series: 'nodeseal_ready{job="prod", instance="pause"}', values: 1x10 }
+      - { series: 'nodeseal_ready{job="prod", instance="removed"}', values: 1 stale }
+      - { series: 'nodeseal_ready{job="prod", instance="deposed"}', values: 1 0 0 0 1x6 }
+      - { series: 'nodeseal_problem{job="prod", instance="deposed", kind="writes_stuck"}', values: 0 1 1 1 0x6 }
       - { series: 'nodeseal_problem{job="prod", instance="stuck", kind="writes_stuck"}', values: 0 1 1 1 0x6 }
       - { series: 'nodeseal_problem{job="prod", instance="pause", kind="writes_stuck"}', values: 0 0 0 1 0x6 }
       - { series: 'nodeseal_problem{job="prod", instance="removed", kind="writes_stuck"}', values: 1 stale }

@@ -69,8 +69,11 @@ groups:
           summary: "{{ $labels.instance }} is locked, is held up, is behind or has no leader."
 
       - alert: NodesealWritesStuck
-        # The node has already waited for 30 seconds.
-        expr: last_over_time(nodeseal_problem{kind="writes_stuck"}[10m]) == 1 and on (job, instance) up
+        # The node has already waited for 30 seconds. One that is not ready may have been replaced as the leader.
+        expr: |
+          last_over_time(nodeseal_problem{kind="writes_stuck"}[10m]) == 1
+          and on (job, instance) last_over_time(nodeseal_ready[10m]) == 1
+          and on (job, instance) up
         for: 1m
         labels: { severity: critical }
         annotations:

@@ -94,7 +94,7 @@ pub enum Alert {
     /// This node's types do not read what the leader has sent, so it has refused that. It stays behind until it runs a
     /// program that reads those entries.
     EntriesRefused(io::Error),
-    /// This node leads, and has applied none of its open entries for 30 seconds, so the cluster takes no write. The error
+    /// This node leads, and has applied none of its open entries for 30 seconds, so it takes no write. The error
     /// names a rebuild of the rows, or on the adapter's `Network`, each member's last refusal or transport error.
     WritesStuck(io::Error),
     /// This node led, but its disk was much slower than a majority's, so it has asked another node to take over.
@@ -157,7 +157,7 @@ impl fmt::Display for Alert {
             ),
             Self::WritesStuck(error) => write!(
                 f,
-                "this node leads, but has applied none of its entries for 30 seconds, so no write succeeds: {error}"
+                "this node leads, but has applied none of its entries for 30 seconds, so it takes no write: {error}"
             ),
             Self::DiskSlow => f.write_str(
                 "this node's disk is much slower than the others', so it hands the lead over: check the disk",

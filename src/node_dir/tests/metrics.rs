@@ -20,6 +20,7 @@ gauge nodeseal_problem{kind="stalled"}
 gauge nodeseal_problem{kind="no_leader"}
 gauge nodeseal_problem{kind="entries_refused"}
 gauge nodeseal_problem{kind="catching_up"}
+gauge nodeseal_problem{kind="writes_stuck"}
 gauge nodeseal_problem{kind="disk_full"}
 gauge nodeseal_problem{kind="autolock_off"}
 gauge nodeseal_problem{kind="provider_failed"}
