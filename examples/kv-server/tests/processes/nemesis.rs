@@ -93,8 +93,8 @@ fn a_joiner_gets_100_mib_at_40_mbits_also_if_the_link_goes_silent() {
                 link.is_silent.store(false, SeqCst);
             }
         });
-        let least = if goes_silent { 120 } else { 100 };
-        assert!((least..least + 100).contains(&mebibytes()), "{}", mebibytes());
+        // A transfer that began again after the silence would carry 20 more.
+        assert!((100..120).contains(&mebibytes()), "{}", mebibytes());
         let files = std::fs::read_dir(cluster.path(&format!("machines/{id}/raft"))).unwrap();
         assert!(files.flatten().any(|it| it.path().extension().is_some_and(|it| it == "snap")));
     }
