@@ -67,7 +67,7 @@ pub enum Duty {
     AwaitActions(Vec<NodeId>),
     /// Make this many bytes free on the disk of this directory, which holds the manager's log or its application's database.
     /// The manager needs them to rebuild the [rows](crate::keyring::RowKeys) after a leak, which it then does by itself. It keeps
-    /// serving meanwhile.
+    /// serving meanwhile. Only a raft adapter's `Manager::duties` lists it.
     MakeRoom(u64, PathBuf),
 }
 

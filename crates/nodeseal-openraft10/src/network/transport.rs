@@ -57,7 +57,7 @@ pub trait Transport<C: RaftTypeConfig>: Send + Sync + 'static {
     /// # Errors
     ///
     /// Returns any error if there is no reply, as after an HTTP status that is not a success. A leader that commits nothing shows
-    /// the error's text to the operator.
+    /// the error's text to the operator, so keep credentials and the request's bytes out of it.
     fn call(
         &self,
         to: &mut Self::Connection,
