@@ -1,0 +1,39 @@
+//! Scripted cases. Each runs inside the usual story, so all rules of the oracle hold for it too.
+
+mod breaks;
+mod health;
+mod leadership;
+mod script;
+mod shortages;
+mod snapshots;
+mod transfers;
+
+use node::Task;
+
+use crate::settings::Settings;
+
+pub struct Case {
+    pub name: &'static str,
+    pub settings: Settings,
+    pub script: Task<()>,
+}
+
+pub fn all() -> impl Iterator<Item = Case> {
+    let groups = [
+        leadership::cases(),
+        shortages::cases(),
+        snapshots::cases(),
+        transfers::cases(),
+        health::cases(),
+        breaks::cases(),
+    ];
+    groups.into_iter().flatten()
+}
+
+fn case(
+    name: &'static str,
+    settings: Settings,
+    script: impl Future<Output = ()> + Send + 'static,
+) -> Case {
+    Case { name, settings, script: Box::pin(script) }
+}

@@ -1,0 +1,109 @@
+//! Large commands and snapshots, through a limit on bodies or over a bad link.
+
+use std::time::Duration;
+
+use node::Id;
+
+use super::script::{
+    begin_join, expect, grow_state, has_applied, purge_logs, settle, stop, without_clients, write,
+};
+use super::{Case, case};
+use crate::network::{NETWORK, SlowLink};
+use crate::operator::members;
+use crate::runtime::{millis, now, pause, secs};
+use crate::settings::{KIB, MIB};
+use crate::{cluster, life};
+
+const LARGE_COMMAND: u64 = 900_000;
+/// At this speed, a snapshot of 9 MB takes half a minute.
+const BYTES_PER_SECOND: u64 = 300_000;
+
+pub fn cases() -> Vec<Case> {
+    let quiet = without_clients;
+    vec![
+        case("body-limit-128-command", quiet(), large_command(128 * KIB)),
+        case("body-limit-256-command", quiet(), large_command(256 * KIB)),
+        case("body-limit-128-join", quiet(), join_through_a_limit(128 * KIB)),
+        case("body-limit-256-join", quiet(), join_through_a_limit(256 * KIB)),
+        case("body-limit-128-lifted", quiet(), requests_grow_again(128 * KIB)),
+        case("body-limit-256-lifted", quiet(), requests_grow_again(256 * KIB)),
+        case("silent-link-join-4s", quiet(), join_over(link(secs(12), secs(4)))),
+        case("silent-link-join-6s", quiet(), join_over(link(secs(12), secs(6)))),
+        case("silent-link-no-quorum-1400ms", quiet(), catch_up(link(millis(7600), millis(1400)))),
+        case("silent-link-no-quorum-4s", quiet(), catch_up(link(secs(9), secs(4)))),
+    ]
+}
+
+fn link(carries_for: Duration, silent_for: Duration) -> SlowLink {
+    SlowLink { bytes_per_second: BYTES_PER_SECOND, carries_for, silent_for }
+}
+
+async fn large_command(limit: u64) {
+    settle().await;
+    NETWORK.lock().body_limit = Some(limit);
+    for padding in [LARGE_COMMAND, 10, LARGE_COMMAND, 10] {
+        write(0, padding).await;
+    }
+}
+
+async fn join_through_a_limit(limit: u64) {
+    settle().await;
+    grow_state(3 * MIB).await;
+    purge_logs().await;
+    NETWORK.lock().body_limit = Some(limit);
+    let written = settle().await.manager.status().applied;
+    let joiner = begin_join();
+    let has_joined = || members::is_at_rest() && has_applied(joiner, written);
+    expect("the end of the join", secs(60), has_joined).await;
+}
+
+async fn requests_grow_again(limit: u64) {
+    large_command(limit).await;
+    NETWORK.lock().body_limit = None;
+    NETWORK.lock().largest_delivered = 0;
+    let late = now() + secs(300);
+    while NETWORK.lock().largest_delivered <= limit {
+        ensure!(now() < late, Expected, "requests stay within {limit} bytes");
+        pause(secs(15)).await;
+        write(0, LARGE_COMMAND).await;
+    }
+}
+
+async fn join_over(link: SlowLink) {
+    let leader = settle().await;
+    grow_state(9_000_000).await;
+    purge_logs().await;
+    let joiner = begin_join();
+    expect_one_transfer(&leader, joiner, link).await;
+    expect("the end of the join", secs(60), members::is_at_rest).await;
+}
+
+/// One of three voters is down, so the leader has no majority until the transfer has ended.
+async fn catch_up(link: SlowLink) {
+    let leader = settle().await;
+    let [behind, down] = cluster::followers()[..] else { unreachable!("there are three nodes") };
+    stop(behind).await;
+    grow_state(9_000_000).await;
+    purge_logs().await;
+    stop(down).await;
+    life::bring_back(behind);
+    expect_one_transfer(&leader, behind, link).await;
+    NETWORK.lock().slow_links.clear();
+    pause(secs(10)).await;
+    write(0, 10).await;
+}
+
+/// Expects that `receiver` gets the leader's snapshot, and that few of its bytes are sent twice.
+async fn expect_one_transfer(leader: &cluster::Running, receiver: Id, link: SlowLink) {
+    NETWORK.lock().slow_links.insert(receiver, link);
+    NETWORK.lock().sent_to.insert(receiver, 0);
+    let (size, index) = (leader.disk.snapshot_size(), leader.manager.status().snapshot);
+    let is_installed = || {
+        let sent = NETWORK.lock().sent_to[&receiver];
+        ensure!(sent < size * 3 / 2, Expected, "{sent} bytes are sent for a snapshot of {size}");
+        has_applied(receiver, index)
+    };
+    expect("the snapshot's installation", secs(240), is_installed).await;
+    let sent = NETWORK.lock().sent_to[&receiver];
+    ensure!(sent > size * 9 / 10, Setup, "the snapshot has not crossed the slow link");
+}
