@@ -2,8 +2,9 @@
 
 mod files;
 
+use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::sleep;
 use std::time::Duration;
@@ -35,8 +36,7 @@ pub struct State {
     pub faults: Faults,
     /// What the current process has met.
     pub suffered: Suffered,
-    /// The bytes that were ever written to the log's segments.
-    pub log_bytes: u64,
+
     has_no_power: bool,
 }
 
@@ -138,8 +138,14 @@ impl Disk {
         self.state().faults.space = Space::Limited(size);
     }
 
+    /// Returns the log's files, with their lengths.
+    pub fn segments(&self) -> BTreeMap<PathBuf, u64> {
+        let paths = self.fs.paths().into_iter().filter(|path| is_segment(path));
+        paths.map(|path| (path.clone(), self.len_of(&path))).collect()
+    }
+
     pub fn log_size(&self) -> u64 {
-        self.size_of(is_segment)
+        self.segments().values().sum()
     }
 
     pub fn snapshot_size(&self) -> u64 {
@@ -149,12 +155,7 @@ impl Disk {
     }
 
     fn used(&self) -> u64 {
-        self.size_of(|_| true)
-    }
-
-    fn size_of(&self, counts: fn(&Path) -> bool) -> u64 {
-        let paths = self.fs.paths();
-        paths.iter().filter(|path| counts(path)).map(|path| in_blocks(self.len_of(path))).sum()
+        self.fs.paths().iter().map(|path| in_blocks(self.len_of(path))).sum()
     }
 
     fn len_of(&self, path: &Path) -> u64 {
@@ -270,7 +271,7 @@ fn in_blocks(len: u64) -> u64 {
 }
 
 pub fn is_segment(path: &Path) -> bool {
-    path.to_string_lossy().contains(".wal")
+    path.extension().is_some_and(|it| it == "wal")
 }
 
 pub fn is_among_keys(path: &Path) -> bool {

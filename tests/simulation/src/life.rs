@@ -17,7 +17,7 @@ use crate::operator::safe::SAFE;
 use crate::oracle::stops;
 use crate::process::Process;
 use crate::report::count;
-use crate::runtime::{FOREVER, below, now, pause, secs, spawn, until};
+use crate::runtime::{FOREVER, below, millis, now, pause, secs, spawn, until};
 use crate::services::{ATTACHMENT, KeyService, PROVIDER};
 use crate::settings::settings;
 use crate::story::{self, PATIENCE};
@@ -88,7 +88,7 @@ fn log_options(accepts_loss: bool) -> Options<'static> {
         options = options.segment_size(size);
     }
     if accepts_loss {
-        options = options.accept(Accept::HighWater).accept(Accept::Corruption);
+        options = options.accept(Accept::HighWater).accept(Accept::Floor);
     }
     options
 }
@@ -168,6 +168,8 @@ async fn live(
     match (order, cluster::running(id)) {
         (Order::Failed(why), _) => {
             stops::stopped(id, &why);
+            // The calls that are under way get their errors meanwhile.
+            pause(millis(100)).await;
             (End::Kill, RESTART)
         }
         (Order::End { end: End::Stop, down }, Some(node)) => tokio::select! {

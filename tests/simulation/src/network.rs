@@ -24,6 +24,8 @@ pub const TOO_LARGE: &str = "413 Payload Too Large";
 pub const UNREADABLE: &str = "<unreadable>";
 /// The speed of a link that is not slow, in bytes a microsecond.
 const SPEED: u64 = 50;
+/// TCP doubles this time after each attempt.
+const FIRST_RETRANSMISSION: Duration = millis(200);
 
 pub static NETWORK: Global<Network> = Global::new();
 
@@ -67,7 +69,7 @@ pub struct Mishaps {
 }
 
 /// A link that carries bytes for a while, is silent for a while, and so on. As with TCP, silence only
-/// delays a message.
+/// delays a message, until the first retransmission that follows it.
 #[derive(Debug, Clone, Copy)]
 pub struct SlowLink {
     pub bytes_per_second: u64,
@@ -102,15 +104,18 @@ impl SlowLink {
     /// Returns the time that `len` bytes take from now.
     fn time_for(self, len: u64) -> Duration {
         let period = self.carries_for + self.silent_for;
-        let mut left = micros(len * 1_000_000 / self.bytes_per_second);
-        let mut phase = micros((now().as_micros() % period.as_micros()) as u64);
-        let mut time = Duration::ZERO;
-        while phase + left >= self.carries_for {
-            left -= self.carries_for.saturating_sub(phase);
-            time += period - phase;
-            phase = Duration::ZERO;
+        let (began, mut left) = (now(), micros(len * 1_000_000 / self.bytes_per_second));
+        let (mut time, mut timeout) = (began, FIRST_RETRANSMISSION);
+        loop {
+            let phase = micros((time.as_micros() % period.as_micros()) as u64);
+            match self.carries_for.checked_sub(phase).filter(|room| !room.is_zero()) {
+                Some(room) if left <= room => return time + left - began,
+                Some(room) => {
+                    (time, left, timeout) = (time + room, left - room, FIRST_RETRANSMISSION)
+                }
+                None => (time, timeout) = (time + timeout, 2 * timeout),
+            }
         }
-        time + left
     }
 }
 

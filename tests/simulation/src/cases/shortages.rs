@@ -48,7 +48,7 @@ async fn leader_lacks_descriptors(need: Need) {
     let leader = settle().await;
     match need {
         Need::Member => leave_a_member_behind().await,
-        Need::Joiner => purge_logs().await,
+        Need::Joiner => rotate().await,
         Need::Leak => write(0, 10).await,
     }
     inflict(leader.id, Fault::NoDescriptors, secs(30));
@@ -62,6 +62,12 @@ async fn leader_lacks_descriptors(need: Need) {
     }
     expect_always("writes go on", secs(30), || now() - progress::last_write() < HAND_OVER).await;
     ensure!(leader.disk.suffered().no_descriptor, Setup, "the leader has opened no file");
+}
+
+/// A rotation purges each log.
+async fn rotate() {
+    operator::request(Procedure::Rotate(Sequel::Confirm));
+    settle().await;
 }
 
 /// Afterward, any leader keeps asking its state machine for the snapshot.
@@ -118,11 +124,14 @@ async fn first_row(shortage: Fault) {
     ensure!(follower.process.is_running(), Expected, "the follower was restarted");
 }
 
-/// Fails one change after another of a leak's first ones. The oracle reads each error and alert.
+/// Fails each change around the moment at which a leak closes the log's segment, one in each leak.
+/// The oracle reads every error and alert.
 async fn io_error_amid_a_leak() {
     settle().await;
     write(clients::any_row(), 10).await;
-    for after in 0..12 {
+    for after in 14..30 {
+        // The maintenance still writes for a moment.
+        pause(secs(3)).await;
         let follower = cluster::followers()[0];
         operator::call_only(follower);
         inflict(follower, Fault::IoError { after }, Duration::ZERO);

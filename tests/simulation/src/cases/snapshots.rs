@@ -79,16 +79,19 @@ async fn log_grows_by_a_snapshot() {
     let Running { id, disk, .. } = prepare_large_state().await;
     for _ in 0..3 {
         let (snapshots, size) = (snapshots_of(id), disk.snapshot_size());
-        let before = disk.state().log_bytes;
-        let grown = || disk.state().log_bytes - before;
+        // A purge removes segments from the disk, but not from this list.
+        let mut segments = disk.segments();
+        let (before, mut grown) = (segments.values().sum::<u64>(), 0);
         while snapshots_of(id) == snapshots {
-            ensure!(grown() < 2 * size, Expected, "{} bytes of log cause no snapshot", grown());
+            ensure!(grown < 2 * size, Expected, "{grown} bytes of log cause no snapshot");
             write(0, 30_000).await;
             pause(millis(50)).await;
+            segments.extend(disk.segments());
+            grown = segments.values().sum::<u64>() - before;
         }
-        // The segment in which the last snapshot ends counts in full.
-        let is_due = grown() + SEGMENT + 30_000 >= size;
-        ensure!(is_due, Expected, "a snapshot of {size} bytes follows {} of log", grown());
+        // The log is measured in whole segments, at both ends.
+        let is_due = grown + 2 * SEGMENT >= size;
+        ensure!(is_due, Expected, "a snapshot of {size} bytes follows {grown} of log");
         pause(secs(2)).await;
     }
 }

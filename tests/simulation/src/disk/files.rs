@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 
 use nodeseal::fs::{File, FileId, Fs, Lock};
 
-use super::{BLOCK, Change, Disk, ENOSPC, in_blocks, is_among_keys, is_segment};
+use super::{BLOCK, Change, Disk, ENOSPC, in_blocks, is_among_keys};
 use crate::settings::{Break, is_broken};
 
 #[derive(Debug)]
 struct OpenFile {
     file: Box<dyn File>,
     path: PathBuf,
-    is_segment: bool,
+
     disk: Disk,
 }
 
@@ -25,8 +25,8 @@ impl Disk {
         open: impl FnOnce() -> io::Result<Box<dyn File>>,
     ) -> io::Result<Box<dyn File>> {
         self.take_descriptor(path)?;
-        let (file, is_segment) = (open()?, is_segment(path));
-        Ok(Box::new(OpenFile { file, path: path.to_owned(), is_segment, disk: self.clone() }))
+
+        Ok(Box::new(OpenFile { file: open()?, path: path.to_owned(), disk: self.clone() }))
     }
 
     /// Copies the first key file that is replaced, for [`Break::OldKeyFileStays`].
@@ -157,9 +157,7 @@ impl File for OpenFile {
             }
             return Err(self.disk.shortage(ENOSPC, &self.path));
         }
-        if self.is_segment {
-            self.disk.state().log_bytes += buf.len() as u64;
-        }
+
         self.disk.change(&self.path, || self.file.write_all_at(buf, offset))
     }
 
