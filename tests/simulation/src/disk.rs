@@ -206,7 +206,7 @@ impl Disk {
         state.has_no_power |= cut.after == 0;
         drop(state);
         if cut.after == 0 {
-            life::order(self.id, End::PowerCut(choose(&Loss::ALL)), cut.down);
+            life::order(self.id, End::PowerCut(choose(Loss::ALL)), cut.down);
         }
         cut.after == 0
     }

@@ -8,7 +8,7 @@ use scheduler::Random;
 
 use crate::backups::Kind;
 use crate::disk::Change;
-use crate::event::{Chore, Event, Fault, Step, Target};
+use crate::event::{Chore, Event, Fault, Side, Step, Target};
 use crate::life::End;
 use crate::network::Blocks;
 use crate::operator::members::{self, Farewell};
@@ -22,7 +22,7 @@ type Draw<T> = fn(&mut Random) -> T;
 const ANY_BLOCKS: [Blocks; 3] = [Blocks::Everything, Blocks::Calls, Blocks::Sending];
 
 const FAULTS: &[Draw<Fault>] = &[
-    |random| Fault::End(End::PowerCut(random.choose(&Loss::ALL))),
+    |random| Fault::End(End::PowerCut(random.choose(Loss::ALL))),
     |_| Fault::End(End::Kill),
     |_| Fault::End(End::Stop),
     |random| Fault::PowerCutAt { counts: Change::Bytes, after: random.choose(&[0, 3, 10, 40]) },
@@ -43,6 +43,7 @@ const FAULTS: &[Draw<Fault>] = &[
 /// Faults that are no single node's.
 const TROUBLES: &[Draw<Event>] = &[
     |random| Event::Blackout { longest: duration(random) },
+    |random| Event::BlackoutAfterWrite { slow: random.choose(&[Side::Leader, Side::Followers]) },
     |random| Event::Mishaps { percent: random.choose(&[2, 8, 25]), lasts: duration(random) },
 ];
 

@@ -11,8 +11,8 @@ use crate::disk::{Faults, PlannedCut, Space};
 use crate::life::{self, End};
 use crate::network::{Blocks, Mishaps, NETWORK, Partition};
 use crate::operator::{self, Procedure, members};
-use crate::runtime::{choose, now, pause, secs, spawn, up_to};
-use crate::{backups, clients};
+use crate::runtime::{choose, millis, now, pause, secs, spawn, up_to};
+use crate::{backups, clients, story};
 
 #[derive(Debug, Clone, Copy)]
 pub struct Step {
@@ -34,6 +34,10 @@ pub enum Event {
     /// All members lose power, each for a random time up to `longest`.
     Blackout {
         longest: Duration,
+    },
+    /// All members lose power as soon as a write is acknowledged, and the leader returns last.
+    BlackoutAfterWrite {
+        slow: Side,
     },
     Mishaps {
         percent: usize,
@@ -57,6 +61,13 @@ pub enum Event {
     },
     Keys(Procedure),
     Members(members::Change),
+}
+
+/// The members whose syncs are slow, so that they would still lack the write.
+#[derive(Debug, Clone, Copy)]
+pub enum Side {
+    Leader,
+    Followers,
 }
 
 /// A member, chosen when the event happens.
@@ -140,9 +151,10 @@ pub fn happen(event: Event) {
         Event::Fault { on, fault, lasts } => inflict(on.id(), fault, lasts),
         Event::Blackout { longest } => {
             for id in cluster::members() {
-                life::order(id, End::PowerCut(choose(&Loss::ALL)), up_to(longest));
+                life::order(id, End::PowerCut(choose(Loss::ALL)), up_to(longest));
             }
         }
+        Event::BlackoutAfterWrite { slow } => spawn(blackout_after_write(slow)),
         Event::Mishaps { percent, lasts } => {
             NETWORK.lock().mishaps = Mishaps { percent, until: now() + lasts };
         }
@@ -202,6 +214,25 @@ pub fn inflict(id: Id, fault: Fault, lasts: Duration) {
         }
         Fault::NoDescriptors => disk.state().faults.lacks_descriptors_until = now() + lasts,
         Fault::IoError { after } => disk.state().faults.io_error_after = Some(after),
+    }
+}
+
+async fn blackout_after_write(slow: Side) {
+    let Some(leader) = cluster::leader() else { return };
+    let slow = match slow {
+        Side::Leader => vec![leader.id],
+        Side::Followers => cluster::followers(),
+    };
+    for id in slow {
+        inflict(id, Fault::DiskSlow { delay: millis(200) }, secs(1));
+    }
+    let is_written =
+        clients::write(&leader, clients::new_put(clients::any_row(), 0), secs(1)).await;
+    if is_written && !story::is_healed() {
+        for id in cluster::members() {
+            let down = if id == leader.id { secs(4) } else { Duration::ZERO };
+            life::order(id, End::PowerCut(Loss::Dropped), down);
+        }
     }
 }
 

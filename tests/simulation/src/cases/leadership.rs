@@ -6,6 +6,7 @@ use super::script::{expect, expect_write, nodes, prepare, settle, stop, without_
 use super::{Case, case};
 use crate::clients;
 use crate::cluster;
+use crate::event::{Event, Side, happen};
 use crate::network::{Blocks, NETWORK, Partition, UNREADABLE};
 use crate::runtime::{FOREVER, pause, secs};
 
@@ -14,6 +15,8 @@ pub fn cases() -> Vec<Case> {
         case("refusing-follower-leads", without_clients(), refusing_follower_leads()),
         case("leader-reaches-one-of-four", nodes(4), leader_reaches_one_follower(0)),
         case("leader-reaches-one-of-five", nodes(5), leader_reaches_one_follower(1)),
+        case("blackout-with-slow-leader", nodes(3), blackout_after_write(Side::Leader)),
+        case("blackout-with-slow-followers", nodes(3), blackout_after_write(Side::Followers)),
     ]
 }
 
@@ -45,6 +48,14 @@ async fn leader_reaches_one_follower(followers_down: usize) {
     cut(leader.id, &running[1..]);
     // Answers that were under way may still acknowledge a write.
     pause(secs(1)).await;
+    expect_write(secs(15)).await;
+}
+
+/// The oracle checks that each node starts, and that the next leader has the write.
+async fn blackout_after_write(slow: Side) {
+    let leader = settle().await;
+    happen(Event::BlackoutAfterWrite { slow });
+    prepare("the blackout", secs(2), || leader.process.is_dead()).await;
     expect_write(secs(15)).await;
 }
 

@@ -7,13 +7,15 @@ use node::Id;
 
 use super::script::{
     LEAK, begin_join, expect, expect_always, expect_write, grow_state, has_applied, nodes, prepare,
-    purge_logs, settle, stop, take_snapshot, without_clients, write,
+    settle, stop, take_snapshot, without_clients, write,
 };
 use super::{Case, case};
+use crate::disk::Faults;
 use crate::event::{Chore, Fault, do_chore, inflict};
+use crate::life::End;
 use crate::operator::{self, Procedure, Sequel};
 use crate::oracle::progress;
-use crate::runtime::{millis, now, pause, secs};
+use crate::runtime::{FOREVER, now, pause, secs};
 use crate::settings::{KIB, MIB, Settings};
 use crate::{clients, cluster};
 
@@ -26,8 +28,8 @@ pub fn cases() -> Vec<Case> {
         case("leader-descriptors-member-down", nodes(5), leader_lacks_descriptors(Need::Member)),
         case("leader-descriptors-join", nodes(3), leader_lacks_descriptors(Need::Joiner)),
         case("leader-descriptors-leak", nodes(3), leader_lacks_descriptors(Need::Leak)),
-        case("all-lack-descriptors", nodes(5), all_are_short(Fault::NoDescriptors)),
-        case("all-lack-space", nodes(5), all_are_short(Fault::DiskHogged)),
+        case("all-lack-descriptors", nodes(4), all_are_short(Fault::NoDescriptors)),
+        case("all-lack-space", nodes(4), all_are_short(Fault::DiskHogged)),
         case("postponed-snapshot-keeps-lead", small_segments, postponed_snapshot_keeps_the_lead()),
         case("first-row-full-disk", without_clients(), first_row(Fault::DiskHogged)),
         case("first-row-descriptors", without_clients(), first_row(Fault::NoDescriptors)),
@@ -70,20 +72,16 @@ async fn rotate() {
     settle().await;
 }
 
-/// Afterward, any leader keeps asking its state machine for the snapshot.
+/// Afterward, the leader keeps asking its state machine for the snapshot.
 async fn leave_a_member_behind() {
     stop(cluster::followers()[0]).await;
-    purge_logs().await;
+    operator::request(Procedure::Rotate(Sequel::Confirm));
+    pause(secs(5)).await;
 }
 
 /// No node is better off than another, so the lead must not go round and round.
 async fn all_are_short(shortage: Fault) {
-    settle().await;
-    leave_a_member_behind().await;
-    for id in cluster::members() {
-        inflict(id, shortage, secs(60));
-    }
-    operator::request(Procedure::Rotate(Sequel::Confirm));
+    hold_up_all_nodes(shortage).await;
     let mut reigns = BTreeSet::<(Id, u64)>::new();
     let each_hands_over_once = || {
         reigns.extend(cluster::leader().map(|node| (node.id, node.manager.status().term)));
@@ -94,10 +92,26 @@ async fn all_are_short(shortage: Fault) {
         BTreeSet::from_iter(&ended).len() == ended.len()
     };
     expect_always("no node has lost the lead twice", secs(60), each_hands_over_once).await;
-    let has_suffered = |id| cluster::disk(id).suffered().any();
-    ensure!(cluster::members().into_iter().any(has_suffered), Setup, "no node was short");
-    pause(millis(500)).await;
+    ensure!(now() - progress::last_write() > secs(50), Setup, "the shortage has held up no write");
+    for id in cluster::members() {
+        cluster::disk(id).state().faults = Faults::default();
+    }
     expect_write(HAND_OVER).await;
+}
+
+/// Begins a leak that no running node can finish. Its proposer must not be short, and so is killed.
+async fn hold_up_all_nodes(shortage: Fault) {
+    settle().await;
+    write(0, 10).await;
+    let proposer = cluster::followers()[0];
+    for id in cluster::members().into_iter().filter(|id| *id != proposer) {
+        inflict(id, shortage, FOREVER);
+    }
+    operator::call_only(proposer);
+    operator::request(LEAK);
+    let is_short = |id| cluster::running(id).is_some_and(|node| node.problem("shortage").is_some());
+    prepare("a node that waits", secs(30), || cluster::members().into_iter().any(is_short)).await;
+    inflict(proposer, Fault::End(End::Kill), FOREVER);
 }
 
 async fn postponed_snapshot_keeps_the_lead() {

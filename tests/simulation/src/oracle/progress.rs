@@ -7,7 +7,7 @@ use node::Id;
 use crate::clients;
 use crate::cluster::{self, Role};
 use crate::network::NETWORK;
-use crate::report::measure;
+use crate::report::{count, measure};
 use crate::runtime::{Global, millis, now, pause, secs, spawn};
 
 /// The longest time that such a majority may be without an acknowledged write.
@@ -34,7 +34,15 @@ pub fn last_write() -> Duration {
 
 pub async fn watch() {
     let mut majorities = Vec::<Majority>::new();
+    let mut reign = None;
     while !clients::have_ended() {
+        if let Some(leader) = cluster::leader() {
+            let term = leader.manager.status().term;
+            if reign.replace(term) != Some(term) {
+                trace!("m{} leads in term {term}", leader.id);
+                count("leaders");
+            }
+        }
         let since =
             |nodes: &[Id]| majorities.iter().find(|it| it.nodes == nodes).map(|it| it.since);
         let keep = |nodes: Vec<Id>| Majority { since: since(&nodes).unwrap_or_else(now), nodes };
