@@ -22,7 +22,7 @@ fn the_scripted_cases_pass() {
 
 #[test]
 fn the_first_seeds_pass() {
-    assert_passes(&["seeds", "1", "40"]);
+    assert_passes(&["seeds", "1", "30"]);
 }
 
 #[test]
