@@ -19,6 +19,8 @@ pub fn stopped(id: Id, why: &str) {
         "after an I/O error"
     } else if suffered.no_space && settings().has_quota {
         "under a quota"
+    } else if suffered.no_space && why.contains("audit.log") {
+        "with a full audit file"
     } else if suffered.shortage_in_keys_or_audit && is_poisoned_audit_file(id, why) {
         "after a shortage while the audit file got a new key"
     } else {
