@@ -31,6 +31,7 @@ pub fn cases() -> Vec<Case> {
         case("silent-link-join-6s", quiet(), join_over(link(secs(12), secs(6)))),
         case("silent-link-no-quorum-1400ms", quiet(), catch_up(link(millis(7600), millis(1400)))),
         case("silent-link-no-quorum-4s", quiet(), catch_up(link(secs(9), secs(4)))),
+        case("slow-installation-no-quorum", quiet(), slow_installation()),
     ]
 }
 
@@ -78,14 +79,34 @@ async fn join_over(link: SlowLink) {
     expect("the end of the join", secs(60), members::is_at_rest).await;
 }
 
-/// One of three voters is down, so the leader has no majority until the transfer has ended.
-async fn catch_up(link: SlowLink) {
+/// Returns the leader, and a stopped follower that needs a snapshot. The third voter is down, so
+/// the leader commits nothing until that snapshot is installed.
+async fn leave_without_quorum() -> (cluster::Running, Id) {
     let leader = settle().await;
     let [behind, down] = cluster::followers()[..] else { unreachable!("there are three nodes") };
     stop(behind).await;
     grow_state(9_000_000).await;
     purge_logs().await;
     stop(down).await;
+    (leader, behind)
+}
+
+/// The follower answers no heartbeat while it installs, so the leader falls silent.
+async fn slow_installation() {
+    let (leader, behind) = leave_without_quorum().await;
+    cluster::storage(behind).files().load_delay = secs(8);
+    NETWORK.lock().sent_to.insert(behind, 0);
+    life::bring_back(behind);
+    let covered = leader.manager.status().snapshot;
+    expect("the snapshot's installation", secs(30), || has_applied(behind, covered)).await;
+    pause(secs(5)).await;
+    write(0, 10).await;
+    let (sent, size) = (NETWORK.lock().sent_to[&behind], leader.disk.snapshot_size());
+    ensure!(sent < size * 3 / 2, Expected, "{sent} bytes are sent for a snapshot of {size}");
+}
+
+async fn catch_up(link: SlowLink) {
+    let (leader, behind) = leave_without_quorum().await;
     life::bring_back(behind);
     expect_one_transfer(&leader, behind, link).await;
     NETWORK.lock().slow_links.clear();
