@@ -26,7 +26,8 @@ jobs:
         stages:
           - format dependencies
           - lint workspaces providers
-          - test databases docs root model live nemesis
+          - test databases docs monitoring root model live processes nemesis
+          - simulation
           - servers
           - fuzz
     steps:
@@ -49,6 +50,7 @@ jobs:
       matrix:
         stages:
           - searches
+          - simulation
           - system docker nemesis manual
           - kernels
           - rustcrypto
