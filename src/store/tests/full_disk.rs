@@ -387,5 +387,6 @@ fn a_leak_beside_a_poisoned_store_does_not_call_that_store_closed() {
     assert_eq!(io_kind(store.apply(entries(1..=1, 1))), Some(BROKEN));
     assert!(matches!(keyring.rotate_dek(Reason::Leaked), Err(Error::Poisoned)));
     keyring.allow_unfenced(NAME).unwrap();
-    assert_eq!(keyring.rotate_dek(Reason::Leaked).unwrap(), crate::key::RotateDek::Rotated);
+    // The leak now takes effect without that store.
+    assert!(matches!(keyring.rotate_dek(Reason::Leaked), Err(Error::Unrecorded { .. })));
 }
