@@ -1,18 +1,50 @@
 //! Rebuilds that are put off, without an engine: for lack of room, or because `save` copies the sealed rows.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
 
 use nodeseal::LockRecord;
 use nodeseal::cluster::{Duty, Request};
 use nodeseal_raft::Log;
 use nodeseal_raft::machine::{ClusterCommand, WithKeys};
+use nodeseal_raft::manager::{Consensus, Manager, Written};
 
 use super::alone::{Alone, put_node};
 use super::database::{Database, Kind};
 use super::disk::{DATABASE, Disk, MIB};
 use super::rows::{Opens, Rows, add};
 use super::*;
+
+/// The engine of a manager that is only asked for its duties.
+struct Idle;
+
+impl Consensus for Idle {
+    async fn write(&self, _: ClusterCommand) -> io::Result<Written> {
+        Ok(Written::Not)
+    }
+
+    async fn applied(&self, _: u64) -> io::Result<()> {
+        Ok(())
+    }
+
+    async fn leads(&self) -> io::Result<bool> {
+        Ok(false)
+    }
+
+    async fn compact(&self, _: u64) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn members(&self) -> Option<(String, Vec<String>)> {
+        Some(("1".into(), vec!["1".into()]))
+    }
+
+    async fn sleep(&self, time: Duration) {
+        tokio::time::sleep(time).await;
+    }
+}
 
 struct Node {
     alone: Alone<Rows>,
@@ -60,8 +92,8 @@ impl Node {
     }
 
     async fn asks_for(&self) -> Vec<(u64, PathBuf)> {
-        let store = self.store.clone();
-        let duties = self.alone.machine.replica().run(move |it| it.duties(&store)).await.unwrap();
+        let duties =
+            Manager::new(Idle, self.alone.machine.replica().clone()).duties().await.unwrap();
         let room =
             |duty| if let Duty::MakeRoom(bytes, dir) = duty { Some((bytes, dir)) } else { None };
         duties.into_iter().filter_map(room).collect()
