@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, We
 use std::time::Instant;
 
 use super::set::KeySet;
+use crate::error::Result;
 use crate::key::{DekId, ROW_KEY};
 use crate::secret::GuardedBytes;
 
@@ -32,7 +33,7 @@ pub(super) struct Ring {
 }
 
 /// Repeats a step for as long as it fails for a shortage, and returns `true` once it has succeeded.
-pub(super) type Repeat = dyn Fn(&mut dyn FnMut() -> crate::Result<()>) -> bool + Send + Sync;
+pub(super) type Repeat = dyn Fn(&mut dyn FnMut() -> Result<()>) -> bool + Send + Sync;
 
 /// The row keys as they were last written, and what is known of their use.
 pub(crate) struct Keeper {

@@ -63,7 +63,7 @@ impl<T> Network<T> {
         T: Transport<C>,
     {
         let link = Link::new(Arc::clone(&self.transport), to, node);
-        Client { link, context: self.context.clone(), sends_log, sending: None }
+        Client { link, context: self.context.clone(), sends_log, snapshots: Default::default() }
     }
 }
 

@@ -20,8 +20,8 @@ use openraft::type_config::TypeConfigExt;
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 
 use super::link::Link;
-use super::message::{Call, Reply, invalid, length_of};
-use super::snapshot::Sending;
+use super::message::{Call, Reply, length_of, unexpected};
+use super::snapshot::Sender;
 use super::transport::Transport;
 use crate::Types;
 use crate::convert::{log_id, stored, to_log_id, to_vote, vote};
@@ -36,8 +36,7 @@ pub struct Client<C: Types, T: Transport<C>> {
     pub(super) context: Option<NetworkContext>,
     /// openraft purges nothing that such a client may still need.
     pub(super) sends_log: bool,
-    /// The snapshot whose transfer was interrupted.
-    pub(super) sending: Option<Sending>,
+    pub(super) snapshots: Sender,
 }
 
 impl<C: Types, T: Transport<C>> Client<C, T> {
@@ -66,7 +65,7 @@ impl<C: Types, T: Transport<C>> Client<C, T> {
         })
     }
 
-    pub(super) async fn append(
+    async fn append(
         &mut self,
         context: &NetworkContext,
         request: AppendEntriesRequest<C>,
@@ -175,19 +174,20 @@ impl<C: Types, T: Transport<C>> RaftNetworkV2<C> for Client<C, T> {
 
     async fn full_snapshot(
         &mut self,
-        vote: VoteOf<C>,
+        leader: VoteOf<C>,
         snapshot: SnapshotOf<C, Transfer>,
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
         let context = self.context().map_err(failed)?;
-        let sent =
-            match select(pin!(self.send_snapshot(&context, vote, snapshot)), pin!(cancel)).await {
-                Either::Left((sent, _)) => sent,
-                Either::Right((closed, _)) => return Err(closed.into()),
-            };
+        let leader = vote::<C>(&leader).map_err(failed)?;
+        let sending = self.snapshots.send(&mut self.link, &context, leader, snapshot);
+        let sent = match select(pin!(sending), pin!(cancel)).await {
+            Either::Left((sent, _)) => sent,
+            Either::Right((closed, _)) => return Err(closed.into()),
+        };
         context.note_sent(self.link.to(), sent.as_ref().err());
-        Ok(sent.map_err(failed)?)
+        Ok(SnapshotResponse::new(sent.and_then(to_vote::<C>).map_err(failed)?))
     }
 }
 
@@ -198,8 +198,4 @@ fn written<N>(reply: Reply<N>) -> io::Result<Option<ClusterOutcome>> {
 /// `Unreachable` makes openraft pause before it tries again.
 fn failed<C: Types>(error: io::Error) -> Unreachable<C> {
     Unreachable::new(&error)
-}
-
-pub(super) fn unexpected() -> io::Error {
-    invalid("the reply does not fit the call")
 }

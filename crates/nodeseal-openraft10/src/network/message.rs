@@ -161,3 +161,7 @@ pub(super) fn take_entry<'a>(tail: &mut &'a [u8]) -> io::Result<&'a [u8]> {
 pub(super) fn invalid(text: &'static str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, text)
 }
+
+pub(super) fn unexpected() -> io::Error {
+    invalid("the reply does not fit the call")
+}

@@ -6,20 +6,23 @@ use std::io::{self, SeekFrom};
 
 use nodeseal::seal::StreamId;
 use nodeseal::secret::SecretBytes;
+use nodeseal_raft::format::{LogId, Vote};
 use nodeseal_raft::{NetworkContext, Transfer};
-use openraft::raft::{AppendEntriesRequest, AppendError, SnapshotResponse};
 use openraft::storage::Snapshot;
-use openraft::type_config::alias::{LogIdOf, SnapshotOf, VoteOf};
+use openraft::type_config::alias::SnapshotOf;
 
-use super::calls::{Client, unexpected};
-use super::message::{Call, Reply, new_id};
+use super::link::Link;
+use super::message::{Call, Reply, new_id, unexpected};
 use super::transport::Transport;
-use crate::Types;
-use crate::convert::{self, to_vote, vote};
+use crate::{Types, convert};
+
+/// The sender of snapshots to one node. It has the transfer that was interrupted, if there is one.
+#[derive(Default)]
+pub(super) struct Sender(Option<Sending>);
 
 /// The last piece that was sent of a snapshot. It may or may not have arrived.
 #[derive(Clone, Copy)]
-pub(super) struct Sending {
+struct Sending {
     /// Two snapshots up to one entry can differ, so the metadata does not identify one.
     content: Option<StreamId>,
     /// The transfer's id.
@@ -32,82 +35,72 @@ pub(super) struct Sending {
     was_refused: bool,
 }
 
-impl<C: Types, T: Transport<C>> Client<C, T> {
-    pub(super) async fn send_snapshot(
+impl Sender {
+    /// Sends a snapshot as the leader with this `vote`, and returns the receiver's.
+    pub(super) async fn send<C: Types, T: Transport<C>>(
         &mut self,
+        link: &mut Link<C, T>,
         context: &NetworkContext,
-        leader: VoteOf<C>,
+        vote: Vote<C::NodeId>,
         Snapshot { meta, mut snapshot }: SnapshotOf<C, Transfer>,
-    ) -> io::Result<SnapshotResponse<C>> {
-        let content = snapshot.content_id();
-        let interrupted = self.sending.filter(|it| it.content == content);
+    ) -> io::Result<Vote<C::NodeId>> {
+        let (meta, content) = (convert::meta::<C>(&meta)?, snapshot.content_id());
+        let interrupted = self.0.filter(|it| it.content == content);
         if interrupted.is_some_and(|it| it.is_installing)
-            && let Some(theirs) = self.installed(context, &leader, meta.last_log_id.clone()).await?
+            && let Some(theirs) = installed(link, vote.clone(), meta.last.clone()).await?
         {
-            self.sending = None;
-            return Ok(SnapshotResponse::new(theirs));
+            self.0 = None;
+            return Ok(theirs);
         }
         let mut next = match interrupted {
             Some(interrupted) => Sending { is_installing: false, ..interrupted },
             None => {
-                let meta = SecretBytes::from(context.encode_meta(&convert::meta::<C>(&meta)?)?);
-                let of = new_id();
-                self.link.ask(Call::Begin { of }, &[meta.expose()]).await?;
-                let len = self.link.piece();
+                let (of, meta) = (new_id(), SecretBytes::from(context.encode_meta(&meta)?));
+                link.ask(Call::Begin { of }, &[meta.expose()]).await?;
+                let len = link.piece();
                 Sending { content, of, at: 0, len, is_installing: false, was_refused: false }
             }
         };
         snapshot.seek(SeekFrom::Start(next.at))?;
         let len = loop {
             let piece = read_piece(&mut snapshot, next.len).await?;
-            self.sending = Some(next);
-            self.ask_in_transfer(Call::Piece { of: next.of, at: next.at }, piece.expose()).await?;
+            self.0 = Some(next);
+            let call = Call::Piece { of: next.of, at: next.at };
+            self.unless_refused(link.send(call, &[piece.expose()]).await?)?;
             let end = next.at + piece.len() as u64;
             if piece.len() < next.len {
                 break end;
             }
-            next = Sending { at: end, len: self.link.piece(), was_refused: false, ..next };
+            next = Sending { at: end, len: link.piece(), was_refused: false, ..next };
         };
-        self.sending = Some(Sending { is_installing: true, ..next });
-        let install = Call::Install { of: next.of, len, vote: vote::<C>(&leader)? };
-        let reply = self.ask_in_transfer(install, &[]).await?;
-        self.sending = None;
-        let Reply::Installed(vote) = reply else { return Err(unexpected()) };
-        Ok(SnapshotResponse::new(to_vote::<C>(vote)?))
-    }
-
-    /// Returns the receiver's vote, unless it still lacks the log up to `last`. It fails while the installation lasts, which can
-    /// itself make the leader fall silent: the receiver answers no heartbeat meanwhile.
-    async fn installed(
-        &mut self,
-        context: &NetworkContext,
-        leader: &VoteOf<C>,
-        last: Option<LogIdOf<C>>,
-    ) -> io::Result<Option<VoteOf<C>>> {
-        let question = AppendEntriesRequest {
-            vote: leader.clone(),
-            prev_log_id: last,
-            entries: Vec::new(),
-            leader_commit: None,
-        };
-        Ok(match self.append(context, question).await? {
-            Ok(_) => Some(leader.clone()),
-            Err(AppendError::HigherVote(theirs)) => Some(theirs),
-            Err(AppendError::Conflict { .. }) => None,
-        })
+        self.0 = Some(Sending { is_installing: true, ..next });
+        let call = Call::Install { of: next.of, len, vote };
+        let reply = self.unless_refused(link.send(call, &[]).await?)?;
+        self.0 = None;
+        if let Reply::Installed(theirs) = reply { Ok(theirs) } else { Err(unexpected()) }
     }
 
     /// Gives the transfer up at the second refusal in a row. The first may concern only the parts of one piece.
-    async fn ask_in_transfer(
-        &mut self,
-        call: Call<C::NodeId>,
-        tail: &[u8],
-    ) -> io::Result<Reply<C::NodeId>> {
-        let reply = self.link.send(call, &[tail]).await?;
+    fn unless_refused<N>(&mut self, reply: Reply<N>) -> io::Result<Reply<N>> {
         reply.unless_failed().inspect_err(|_| {
-            let first = self.sending.filter(|it| !it.was_refused);
-            self.sending = first.map(|it| Sending { was_refused: true, ..it });
+            let first = self.0.filter(|it| !it.was_refused);
+            self.0 = first.map(|it| Sending { was_refused: true, ..it });
         })
+    }
+}
+
+/// Returns the receiver's vote, unless it still lacks the log up to `last`. It fails while the installation lasts, which can
+/// itself make the leader fall silent: the receiver answers no heartbeat meanwhile.
+async fn installed<C: Types, T: Transport<C>>(
+    link: &mut Link<C, T>,
+    vote: Vote<C::NodeId>,
+    last: Option<LogId<C::NodeId>>,
+) -> io::Result<Option<Vote<C::NodeId>>> {
+    match link.ask(Call::Append { vote: vote.clone(), before: last, committed: None }, &[]).await? {
+        Reply::Appended(_) => Ok(Some(vote)),
+        Reply::HigherVote(theirs) => Ok(Some(theirs)),
+        Reply::Conflict(..) => Ok(None),
+        _ => Err(unexpected()),
     }
 }
 
