@@ -71,7 +71,7 @@ macro_rules! shortages {
                 entries,
                 leader_commit: None,
             };
-            drop(manager.raft().append_entries(raised).await.unwrap());
+            let _ = manager.raft().append_entries(raised).await.unwrap();
             let waiting = manager.raft().wait(Some(Duration::from_secs(120)));
             let purged = waiting
                 .metrics(|it| it.purged.is_some_and(|id| id.leader_id.term > 1_000_100), "a purge");
