@@ -108,7 +108,7 @@ async fn perform(procedure: Procedure) {
         Procedure::EnrollRecovery if !has_recovery_key => enroll_recovery().await,
         Procedure::DropRecovery if has_recovery_key => drop_recovery().await,
         Procedure::EnrollRecovery | Procedure::DropRecovery => {}
-        Procedure::Evict(id) => evict(id).await,
+        Procedure::Evict(id) => evict(&name(id)).await,
         Procedure::Forget(id) => forget(id).await,
     }
 }
@@ -217,9 +217,9 @@ async fn leak(intent: &(dyn Fn(&UnlockKey) -> KeyIntent + Sync)) {
     safe.leaked_rows.extend(rows);
 }
 
-async fn evict(id: Id) {
+async fn evict(name: &NodeId) {
     count("evictions");
-    leak(&|key| KeyIntent::evict(&name(id), Some(key), &[]).expect("there is a new key")).await;
+    leak(&|key| KeyIntent::evict(name, Some(key), &[]).expect("there is a new key")).await;
 }
 
 async fn forget(id: Id) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use node::Id;
 use nodeseal::cluster::{Duty, KeyIntent};
+use nodeseal::id::NodeId;
 use nodeseal::keyring::Exposed;
 
 use super::safe::{Key, SAFE, current_key};
@@ -30,9 +31,9 @@ pub async fn attend() -> bool {
     trace!("duties: {:?}", Vec::from_iter(lists.iter().map(|it| (it.node.id, &it.duties))));
     let duties = || lists.iter().flat_map(|list| &list.duties);
     if DESK.lock().queue.is_empty()
-        && let Some(id) = duties().find_map(awaited_in_vain)
+        && let Some(name) = duties().find_map(awaited_in_vain)
     {
-        evict(id).await;
+        evict(name).await;
         return false;
     }
     let are_caught_up = lists.len() == all.len() && !duties().any(is_lag);
@@ -70,10 +71,14 @@ fn is_lag(duty: &Duty) -> bool {
     matches!(duty, Duty::Maintain | Duty::MakeRoom(..) | Duty::AwaitManagers(_))
 }
 
-/// Returns a removed node that the duty waits for.
-fn awaited_in_vain(duty: &Duty) -> Option<Id> {
+/// Returns the name of a removed node that the duty waits for. One that has never reported is listed by its raft id.
+fn awaited_in_vain(duty: &Duty) -> Option<&NodeId> {
     let (Duty::AwaitManagers(names) | Duty::AwaitActions(names)) = duty else { return None };
-    cluster::with_roles(&[Role::Removed]).into_iter().find(|id| names.contains(&name(*id)))
+    let removed = cluster::with_roles(&[Role::Removed]);
+    let is_of = |it: &NodeId, id: Id| {
+        *it == name(id) || it.to_string() == format!("unreported-raft-id.{id}")
+    };
+    names.iter().find(|it| removed.iter().any(|id| is_of(it, *id)))
 }
 
 /// Returns `true` if it has changed the cluster's keys, so that all lists are outdated.
