@@ -120,9 +120,11 @@ impl Backup {
             );
         }
         for (&row, ids) in restored {
-            // The end of a lone node's log may never have been committed.
-            let is_history = self.kind == Kind::Alone || ids_of(end, row).starts_with(ids);
-            ensure!(is_history, Backups, "row {row} has writes that the cluster lacks");
+            // A restore applies the whole log, whose end may never have been committed.
+            let all = ids_of(end, row);
+            let shared = ids.iter().zip(all).take_while(|(ours, theirs)| ours == theirs).count();
+            let were_open = ids[shared..].iter().all(|id| history::was_left_open(*id));
+            ensure!(were_open, Backups, "row {row} has writes that the cluster lacks");
             ensure!(history::are_distinct(ids), Backups, "row {row} has a write twice");
         }
     }

@@ -76,6 +76,12 @@ pub fn refused(write: u64) {
     HISTORY.lock().refused.push(write);
 }
 
+/// Returns `true` if the cluster has neither applied the write, nor told its client that it was not made.
+pub fn was_left_open(write: u64) -> bool {
+    let history = HISTORY.lock();
+    !history.positions.contains_key(&write) && !history.refused.contains(&write)
+}
+
 pub fn known() -> Lengths {
     HISTORY.lock().known.clone()
 }
