@@ -36,8 +36,8 @@ type Result<T = (), E = Box<dyn std::error::Error + Send + Sync>> = std::result:
 const ENGINES: [Engine; 4] = [
     Engine::Sealed,
     Engine::Redb,
-    Engine::RaftLog { waits: false },
     Engine::RaftLog { waits: true },
+    Engine::RaftLog { waits: false },
 ];
 
 /// Asks a child for the kernel of its ciphers, in place of a run.
@@ -126,8 +126,10 @@ fn main() -> Result {
         "---|".repeat(13)
     );
     for load in loads {
-        let found = measure(Run::Writes(load), &ENGINES)?;
-        let better = if found[2][0] >= found[3][0] { 2 } else { 3 };
+        // Without its wait, raft-log syncs each of these million commands by itself.
+        let engines = if load.has_state() { &ENGINES[..3] } else { &ENGINES };
+        let found = measure(Run::Writes(load), engines)?;
+        let better = if found.get(3).is_some_and(|it| it[0] > found[2][0]) { 3 } else { 2 };
         let ratios = [better, 1].map(|peer| format!("{:.2}×", found[0][0] / found[peer][0]));
         let pairs = [(1, 1), (4, 0), (2, 2), (5, 0), (6, 0)]
             .map(|(n, digits)| format!("{:.digits$} / {:.digits$}", found[0][n], found[better][n]));

@@ -76,6 +76,10 @@ impl Load {
         })
     }
 
+    pub const fn has_state(&self) -> bool {
+        self.state > 0
+    }
+
     pub fn all() -> impl Iterator<Item = Self> {
         let is_plain = |it: &Self| !it.is_modeled && it.bytes == 256 && it.kind == Kind::Text;
         let more = Self::grid().filter(is_plain).filter_map(|it| match (it.nodes, it.clients) {
