@@ -126,7 +126,7 @@ fn main() -> Result {
         "---|".repeat(13)
     );
     for load in loads {
-        // Without its wait, raft-log syncs each of these million commands by itself.
+        // Without its wait, raft-log can take most of an hour for these million commands.
         let engines = if load.has_state() { &ENGINES[..3] } else { &ENGINES };
         let found = measure(Run::Writes(load), engines)?;
         let better = if found.get(3).is_some_and(|it| it[0] > found[2][0]) { 3 } else { 2 };
