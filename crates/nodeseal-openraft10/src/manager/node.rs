@@ -71,8 +71,8 @@ where
     /// Dropping the last clone of the manager also shuts openraft down, so that it never runs unmaintained.
     ///
     /// The maintenance also bounds the log in bytes, and purges it before the disk fills. It builds a snapshot once the log has
-    /// grown by a segment, or by the last snapshot's size if that is greater. So this call turns openraft's `snapshot_policy` and
-    /// `max_in_snapshot_log_to_keep` off. If you have changed one of them, it acts too. The node is
+    /// grown by a segment, by 4 MiB or by the last snapshot's size, whichever is greatest. So this call turns openraft's
+    /// `snapshot_policy` and `max_in_snapshot_log_to_keep` off. One that differs from openraft's default acts too. The node is
     /// [ready](nodeseal::Health::is_ready) once it has applied a blank entry that it writes for that.
     ///
     /// If you drop this future, a step that has begun still ends. The next start waits up to two seconds for that.
