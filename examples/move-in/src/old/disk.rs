@@ -170,7 +170,12 @@ impl<C: RaftTypeConfig> RaftLogStorage<C> for Disk<C> {
 
     async fn purge(&mut self, to: LogIdOf<C>) -> io::Result<()> {
         self.write(|tx| {
-            tx.open_table(ENTRIES)?.retain_in(..=to.index, |_, _| false)?;
+            // `retain_in` would copy pages for each entry that it removes.
+            let mut entries = tx.open_table(ENTRIES)?;
+            let first = entries.first()?.map_or(u64::MAX, |(index, _)| index.value());
+            for index in first..=to.index {
+                entries.remove(index)?;
+            }
             set(tx, "purged", &to)
         })
     }
