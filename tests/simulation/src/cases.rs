@@ -1,4 +1,4 @@
-//! Scripted cases. Each runs inside the usual story, so all rules of the oracle hold for it too.
+//! Scripted cases. Each runs inside the usual story, under the oracle's rules. `Progress` needs clients.
 
 mod breaks;
 mod health;

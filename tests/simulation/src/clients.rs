@@ -93,7 +93,8 @@ fn another_server() -> Id {
     }
 }
 
-async fn read(node: &Running, row: u8) -> bool {
+/// Returns `true` if the node has served the read.
+pub async fn read(node: &Running, row: u8) -> bool {
     let least = history::known_len(row);
     let (linearizable, database) = (node.manager.ensure_linearizable(), node.database.clone());
     let read = async move {

@@ -138,7 +138,18 @@ async fn supervise(id: Id) {
         end(id, process, how);
         let down = if story::is_healed() { Duration::ZERO } else { down };
         with_node(id, |node| node.down_until = now() + down);
-        until(|| with_node(id, |node| node.down_until <= now())).await;
+        stay_down(id, process, &mut orders).await;
+    }
+}
+
+/// Waits for the next start. A power cut meanwhile takes what the ended process had not synced.
+async fn stay_down(id: Id, ended: &Process, orders: &mut UnboundedReceiver<Order>) {
+    loop {
+        tokio::select! {
+            biased;
+            (cut, _) = next_power_cut(orders) => end(id, ended, cut),
+            () = until(|| with_node(id, |node| node.down_until <= now())) => return,
+        }
     }
 }
 

@@ -10,11 +10,12 @@ use nodeseal_openraft10::MAX_REQUEST;
 use tokio::sync::oneshot;
 
 use crate::cluster::{self, Server};
+use crate::oracle::progress;
 use crate::report::count;
 use crate::runtime::{
     Global, below, choose, micros, millis, now, one_in, pause, secs, spawn, up_to, within,
 };
-use crate::settings::{KIB, settings};
+use crate::settings::{Break, KIB, is_broken, settings};
 
 /// The least limit on a request's body with which a cluster must work.
 pub const LEAST_BODY_LIMIT: u64 = 128 * KIB;
@@ -155,6 +156,9 @@ pub async fn call(from: Id, to: Id, mut request: Vec<u8>) -> io::Result<Vec<u8>>
     pause(settings().latency + up_to(millis(1)) + micros(len / SPEED)).await;
     cross(from, to, len, Message::Request).await;
     admit(&mut request)?;
+    if is_broken(Break::NetworkIsSilent) && progress::last_write() > secs(3) {
+        return lose().await;
+    }
     if has_mishap() {
         if one_in(2) {
             count("late requests");

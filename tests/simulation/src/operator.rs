@@ -141,6 +141,13 @@ async fn try_change(make: MakeIntent<'_>) -> Result<(), KeyRefusal> {
                     if let KeyRefusal::KeyInUse = refusal {
                         break;
                     }
+                    let is_timing = matches!(
+                        refusal,
+                        KeyRefusal::Lagging(_)
+                            | KeyRefusal::Unfinished
+                            | KeyRefusal::Cluster(Refusal::NotFound { .. })
+                    );
+                    ensure!(is_timing, Procedures, "{first:?} is refused: {refusal:?}");
                     return Err(refusal);
                 }
                 Some(Err(error)) => stops::complaint(&node.disk, "change_keys", &error),

@@ -66,6 +66,10 @@ pub fn note(text: String) {
     REPORT.lock().notes.insert(text);
 }
 
+pub fn notes() -> BTreeSet<String> {
+    REPORT.lock().notes.clone()
+}
+
 pub fn count(what: &'static str) {
     *REPORT.lock().counts.entry(what).or_default() += 1;
 }

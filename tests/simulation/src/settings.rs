@@ -55,6 +55,9 @@ pub enum Durability {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Break {
     DiskSkipsSyncs,
+    LogIsNotSynced,
+    /// Requests are lost after the founding, although the oracle takes all nodes for connected.
+    NetworkIsSilent,
     ReadsAreLocal,
     DatabaseForgetsLast,
     ClientRepeatsWrites,

@@ -53,6 +53,7 @@ async fn tell(script: Task<()>) {
     script.await;
     heal();
     await_health().await;
+    await_read().await;
     clients::end();
     // The clients' last calls end meanwhile.
     pause(secs(6)).await;
@@ -116,6 +117,15 @@ async fn await_health() {
     for id in cluster::members() {
         await_bounded_log(id).await;
     }
+}
+
+async fn await_read() {
+    let read = async {
+        while !clients::read(&poll(cluster::leader).await, 0).await {
+            pause(millis(100)).await;
+        }
+    };
+    ensure!(within(secs(30), read).await.is_some(), Heals, "no read is served");
 }
 
 async fn await_bounded_log(id: Id) {

@@ -9,26 +9,30 @@ fn run(arguments: &[&str]) -> (bool, String) {
     (output.status.success(), String::from_utf8(printed).unwrap())
 }
 
-fn assert_passes(arguments: &[&str]) {
-    let (has_passed, report) = run(arguments);
-    assert!(has_passed, "{report}");
-}
-
 /// These include the schedules of the deliberate breaks, without the breaks.
 #[test]
 fn the_scripted_cases_pass() {
-    assert_passes(&["cases"]);
+    let (has_passed, report) = run(&["cases"]);
+    assert!(has_passed, "{report}");
 }
 
 #[test]
 fn the_first_seeds_pass() {
-    assert_passes(&["seeds", "1", "30"]);
+    let (has_passed, report) = run(&["seeds", "1", "30"]);
+    assert!(has_passed, "{report}");
+    // Without these, some rules would have checked nothing. A total is listed only if it is not 0.
+    for total in ["reads", "restores", "leaked rows refused", "recovery keys enrolled"] {
+        let is_it = |line: &str| line.trim().split_once(' ').is_some_and(|(_, what)| what == total);
+        assert!(report.lines().any(is_it), "no {total}: {report}");
+    }
 }
 
 #[test]
 fn the_oracle_reports_each_deliberate_break() {
     for (case, rule) in [
         ("break-sync", "Keys"),
+        ("break-log", "Durable"),
+        ("break-silence", "Progress"),
         ("break-read", "Linearizable"),
         ("break-last", "SameOrder"),
         ("break-repeat", "SameOrder"),

@@ -14,7 +14,7 @@ use crate::disk::Faults;
 use crate::event::{Chore, Fault, do_chore, inflict};
 use crate::life::End;
 use crate::operator::{self, Procedure, Sequel};
-use crate::oracle::progress;
+use crate::oracle::{progress, stops};
 use crate::runtime::{FOREVER, now, pause, secs};
 use crate::settings::{KIB, MIB, Settings};
 use crate::{clients, cluster};
@@ -153,5 +153,11 @@ async fn io_error_amid_a_leak() {
         let has_failed = || cluster::disk(follower).state().faults.io_error_after.is_none();
         prepare("the I/O error", secs(30), has_failed).await;
         settle().await;
+    }
+    let is_late = |it: &String| it.starts_with("change_keys") && it.contains("an earlier write");
+    let late = Vec::from_iter(crate::report::notes().into_iter().filter(is_late));
+    ensure!(!late.is_empty(), Setup, "no leak has met a store that had failed before");
+    for error in late {
+        ensure!(error.contains(stops::IO_ERROR), Expected, "the I/O error is not named: {error}");
     }
 }

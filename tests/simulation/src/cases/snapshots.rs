@@ -31,6 +31,8 @@ pub fn cases() -> Vec<Case> {
         case("snapshot-by-own-policy", own_policy, own_policy_acts()),
         case("log-bounded-with-member-down", small_segments, log_stays_bounded()),
         case("rejoin-idle-cluster", without_clients(), rejoin_an_idle_cluster()),
+        case("log-bounded-by-default", without_clients(), default_log_stays_bounded()),
+        case("backup", Settings::default(), backup_on_a_follower()),
         case("backup-alone", json, backup_without_a_majority()),
     ]
 }
@@ -118,6 +120,15 @@ async fn log_stays_bounded() {
     }
 }
 
+/// The story checks the bound, which these writes exceed.
+async fn default_log_stays_bounded() {
+    let total = bound::limit(&settle().await.disk, Members::CaughtUp) + 8 * MIB;
+    for _ in 0..total / (500 * KIB) {
+        write(0, 500 * KIB).await;
+        pause(millis(50)).await;
+    }
+}
+
 /// A follower's segment is replaced with an older copy. Nobody writes or triggers anything after that.
 async fn rejoin_an_idle_cluster() {
     let leader = settle().await;
@@ -140,6 +151,13 @@ async fn rejoin_an_idle_cluster() {
 }
 
 /// The story restores the backup, and checks it.
+async fn backup_on_a_follower() {
+    settle().await;
+    pause(secs(10)).await;
+    let follower = cluster::started(cluster::followers()[0]).await;
+    ensure!(backups::take(follower, Kind::WithMajority).await, Expected, "backup fails");
+}
+
 async fn backup_without_a_majority() {
     let leader = settle().await;
     pause(secs(10)).await;

@@ -29,6 +29,7 @@ pub fn cases() -> Vec<Case> {
         case("body-limit-256-lifted", quiet(), requests_grow_again(256 * KIB)),
         case("silent-link-join-4s", quiet(), join_over(link(secs(12), secs(4)))),
         case("silent-link-join-6s", quiet(), join_over(link(secs(12), secs(6)))),
+        case("silent-link-join-20s", quiet(), join_over(link(secs(12), secs(20)))),
         case("silent-link-no-quorum-1400ms", quiet(), catch_up(link(millis(7600), millis(1400)))),
         case("silent-link-no-quorum-4s", quiet(), catch_up(link(secs(9), secs(4)))),
         case("slow-installation-no-quorum", quiet(), slow_installation()),

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use nodeseal::fs::{File, FileId, Fs, Lock};
+use nodeseal::fs::{ChangeTime, Dir, File, FileId, Fs, Lock};
 
 use super::{BLOCK, Change, Disk, ENOSPC, in_blocks, is_among_keys};
 use crate::settings::{Break, is_broken};
@@ -18,7 +18,30 @@ struct OpenFile {
     disk: Disk,
 }
 
+/// A directory that can be synced without a further descriptor.
+#[derive(Debug)]
+struct OpenDir {
+    path: PathBuf,
+    disk: Disk,
+}
+
+impl Dir for OpenDir {
+    fn changed(&self) -> io::Result<Option<ChangeTime>> {
+        Ok(None)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.disk.sync_names(&self.path)
+    }
+}
+
 impl Disk {
+    fn sync_names(&self, dir: &Path) -> io::Result<()> {
+        let change = if is_among_keys(dir) { Change::KeyName } else { Change::Name };
+        self.before(change, "sync", dir);
+        self.sync(dir, || self.fs.sync_dir(dir))
+    }
+
     fn open(
         &self,
         path: &Path,
@@ -75,18 +98,22 @@ impl Fs for Disk {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        let change = if is_among_keys(dir) { Change::KeyName } else { Change::Name };
-        self.before(change, "sync", dir);
-        self.sync(dir, || self.fs.sync_dir(dir))
+        self.take_descriptor(dir)?;
+        self.sync_names(dir)
+    }
+
+    fn open_dir(&self, dir: &Path) -> io::Result<Option<Box<dyn Dir>>> {
+        self.take_descriptor(dir)?;
+        Ok(Some(Box::new(OpenDir { path: dir.to_owned(), disk: self.clone() })))
     }
 
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        self.respond();
+        self.before(Change::Name, "create", dir);
         self.fs.create_dir(dir)
     }
 
     fn remove_dir(&self, dir: &Path) -> io::Result<()> {
-        self.respond();
+        self.before(Change::Name, "remove", dir);
         self.fs.remove_dir(dir)
     }
 
@@ -96,17 +123,17 @@ impl Fs for Disk {
     }
 
     fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
-        self.respond();
+        self.take_descriptor(path)?;
         self.fs.try_lock(path)
     }
 
     fn try_lock_shared(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
-        self.respond();
+        self.take_descriptor(path)?;
         self.fs.try_lock_shared(path)
     }
 
     fn try_lock_open(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
-        self.respond();
+        self.take_descriptor(path)?;
         self.fs.try_lock_open(path)
     }
 

@@ -11,13 +11,18 @@ use crate::cluster::{self, Running};
 use crate::disk::Disk;
 use crate::settings::settings;
 
+/// Parts of the texts of the disk's errors.
+pub const IO_ERROR: &str = "other error";
+const NO_SPACE: &str = "No space left";
+
 /// Judges a node that has reported that it needs a restart.
 pub fn stopped(id: Id, why: &str) {
     check_advice(why);
     let suffered = cluster::disk(id).suffered();
-    let excuse = if suffered.io_error {
+    let follows_failure = why.contains("an earlier write failed");
+    let excuse = if suffered.io_error && (follows_failure || why.contains(IO_ERROR)) {
         "after an I/O error"
-    } else if suffered.no_space && settings().has_quota {
+    } else if suffered.no_space && settings().has_quota && (follows_failure || why.contains(NO_SPACE)) {
         "under a quota"
     } else if suffered.no_space && why.contains("audit.log") {
         "with a full audit file"
