@@ -199,7 +199,7 @@ pub(super) struct Task {
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
 pub struct Referrer {
-    /// The kind of object, for example `volume`.
+    /// The kind of object, for example `volume`. The kinds that begin with `nodeseal.` are reserved: do not put or remove one.
     pub kind: String,
     /// The id.
     pub id: String,

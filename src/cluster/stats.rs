@@ -54,7 +54,7 @@ impl Cluster {
             services: self.services.len(),
             tasks: self.tasks.len(),
             nodes: self.nodes.len(),
-            referrers: self.referrers.len(),
+            referrers: self.referrers.len() - self.reserved_referrers(),
         }
     }
 }
