@@ -7,6 +7,7 @@
 mod application;
 mod both_parts;
 mod dispatch;
+mod own_command;
 mod replay;
 mod replica;
 mod restore;
@@ -25,6 +26,7 @@ use nodeseal::store::Change;
 use nodeseal::{Error, Store};
 
 pub use application::{Application, Reply};
+pub use own_command::Command;
 pub use replica::AsyncReplica;
 pub use restore::{restore, restore_with, state_in};
 pub(crate) use saved_rows::SavedRows;

@@ -71,8 +71,8 @@ use crate::{Data, Encoding};
 /// }
 /// ```
 pub trait Application: Send + 'static {
-    /// The engine's command, with one variant for a [`ClusterCommand`]. That one controls the keys. An adapter's
-    /// `Manager::write` refuses it, but the engine's own calls do not.
+    /// The engine's command: a [`Command`](super::Command), or a type of yours with one variant for a [`ClusterCommand`]. That
+    /// one controls the keys. An adapter's `submit` and `write` refuse it, but the engine's own calls do not.
     ///
     /// serde decodes a `Vec<u8>` byte by byte, so with postcard, give such a field `#[serde(with = "serde_bytes")]`.
     /// The log stores the same bytes either way.
