@@ -94,6 +94,9 @@ pub enum Alert {
     /// This node's types do not read what the leader has sent, so it has refused that. It stays behind until it runs a
     /// program that reads those entries.
     EntriesRefused(io::Error),
+    /// This node has refused a request on the adapter's `Network`, which has changed nothing. Either the request came from
+    /// another cluster, or this node has lost its data and is running under its old raft id. The error names the sender.
+    RequestRefused(io::Error),
     /// This node leads, and has applied none of its open entries for 30 seconds, so it takes no write. The error
     /// names a rebuild of the rows, or on the adapter's `Network`, each member's last refusal or transport error.
     WritesStuck(io::Error),
@@ -155,6 +158,7 @@ impl fmt::Display for Alert {
                 f,
                 "this node refuses what the leader sends, so run the leader's version of the program here: {error}"
             ),
+            Self::RequestRefused(error) => write!(f, "this node has refused a request: {error}"),
             Self::WritesStuck(error) => write!(
                 f,
                 "this node leads, but has applied none of its entries for 30 seconds, so it takes no write: {error}"
@@ -192,6 +196,7 @@ impl std::error::Error for Alert {
             Self::Maintenance(error)
             | Self::Stopped(error)
             | Self::Shortage(error)
+            | Self::RequestRefused(error)
             | Self::WritesStuck(error)
             | Self::OldRowKey(error)
             | Self::EntriesRefused(error) => error.source(),

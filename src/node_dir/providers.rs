@@ -72,6 +72,13 @@ impl NodeDir {
         Ok(())
     }
 
+    /// Enrolls the providers of a new node, except those that depend on the boot. It is public for the adapters.
+    #[doc(hidden)]
+    pub fn enroll_all(&self, keyring: &Keyring) -> Result<(), (String, WayError)> {
+        let mut all = self.providers.iter().filter(|it| !it.provider.depends_on_boot());
+        all.try_for_each(|it| self.enroll(keyring, &it.name).map_err(|why| (it.name.clone(), why)))
+    }
+
     /// Tests now that each provider would unlock the node, and renews the slots that pass. A renewal follows a rotation
     /// of the provider's own key, so retire the old one only once this has returned `true` on every node. The daily check is
     /// no proof: it may have failed, or the node may have been down.

@@ -20,12 +20,24 @@ use openraft::{Raft, RaftTypeConfig};
 
 use crate::{Snapshots, StateMachine};
 
+#[cfg(feature = "network")]
+mod ask;
+#[cfg(feature = "network")]
+mod desk;
 mod engine;
+#[cfg(feature = "network")]
+mod members;
 mod node;
+#[cfg(feature = "network")]
+mod remove;
+#[cfg(feature = "network")]
+mod submit;
 
 use engine::Openraft;
 pub use engine::{ClusterTypes, Forward, write_as_leader};
 pub use node::config;
+#[cfg(feature = "network")]
+pub use {remove::Removal, submit::SubmitError};
 
 /// A manager of a cluster: openraft on a node's store, with the cluster's secrets as its state
 /// machine. Clones are handles to the same instance.
@@ -51,7 +63,7 @@ pub use node::config;
 /// # F: RaftNetworkFactory<C, Network: NetSnapshot<C, SnapshotData = Transfer>> + Forward<C> + Clone {
 /// let keyring = nodeseal_openraft10::unlock(&dir, None).await?; // `None` asks the providers of the `NodeDir`
 /// let manager = Manager::<C, _>::open(1, config, network, &dir, keyring).await?;
-/// // Give a clone of the manager to the server here, and initialize the cluster if it is new.
+/// // Give a clone of the manager to the server here.
 ///
 /// let request = Request::create_node(nodeseal::id::NodeId::new("w1")?, Labels::new(), None);
 /// let outcome = manager.propose("alice", request).await?;
@@ -61,6 +73,8 @@ pub use node::config;
 /// ```
 pub struct Manager<C: RaftTypeConfig, F, S: RaftStateMachine<C> = StateMachine<C>> {
     shared: Shared<Openraft<C, F, S>>,
+    #[cfg(feature = "network")]
+    pub(crate) errands: crate::errand::Errands<C>,
 }
 
 impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
@@ -68,9 +82,23 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     /// tests that decide when the maintenance runs.
     #[doc(hidden)]
     #[must_use]
-    pub fn new(raft: Raft<C, S>, replica: AsyncReplica, network: F) -> Self {
+    pub fn new(raft: Raft<C, S>, replica: AsyncReplica, network: F) -> Self
+    where
+        F: Clone + 'static,
+    {
+        let manager = Self::bare(raft, replica, network);
+        #[cfg(feature = "network")]
+        let manager = manager.with_desk();
+        manager
+    }
+
+    fn bare(raft: Raft<C, S>, replica: AsyncReplica, network: F) -> Self {
         replica.manage_log(raft.node_id().clone(), |time| Box::pin(C::sleep(time)));
-        Self { shared: Shared::new(Openraft { raft, network }, replica) }
+        Self {
+            shared: Shared::new(Openraft { raft, network }, replica),
+            #[cfg(feature = "network")]
+            errands: Default::default(),
+        }
     }
 
     #[cfg(feature = "network")]
@@ -78,13 +106,19 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         self.shared.replica().network_context()
     }
 
-    /// Sets how long a call waits for the outcome of a command. See [`Shared::with_deadline`].
-    #[must_use]
-    pub fn with_deadline(self, deadline: Duration) -> Self {
-        Self { shared: self.shared.with_deadline(deadline) }
+    #[cfg(feature = "network")]
+    pub(crate) const fn standing(&self) -> &nodeseal_raft::standing::Standing {
+        self.shared.replica().standing()
     }
 
-    /// Returns openraft's handle, to initialize the cluster and to change the members.
+    /// Sets how long a call waits for the outcome of a command. See [`Shared::with_deadline`].
+    #[must_use]
+    pub fn with_deadline(mut self, deadline: Duration) -> Self {
+        self.shared = self.shared.with_deadline(deadline);
+        self
+    }
+
+    /// Returns openraft's handle, for its metrics and its own calls.
     #[must_use]
     pub const fn raft(&self) -> &Raft<C, S> {
         &self.shared.engine().raft
@@ -248,7 +282,11 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
 
 impl<C: RaftTypeConfig, F: Clone, S: RaftStateMachine<C>> Clone for Manager<C, F, S> {
     fn clone(&self) -> Self {
-        Self { shared: self.shared.clone() }
+        Self {
+            shared: self.shared.clone(),
+            #[cfg(feature = "network")]
+            errands: self.errands.clone(),
+        }
     }
 }
 

@@ -1,7 +1,9 @@
 //! openraft's network, on any authenticated way to move bytes.
 
+mod admit;
 mod answer;
 mod calls;
+mod courier;
 mod inbox;
 mod link;
 mod message;
@@ -20,12 +22,14 @@ use openraft::network::RaftNetworkFactory;
 
 pub(crate) use answer::answer;
 use calls::Client;
+use courier::Pool;
 pub(crate) use inbox::Inbox;
 use link::Link;
 pub use message::MAX_REQUEST;
 pub(crate) use server::Server;
 pub use transport::Transport;
 
+use crate::errand::Courier;
 use crate::{Forward, Types};
 
 /// openraft's network on your [`Transport`], for [`Manager::open_with`](crate::Manager::open_with) or [`Manager::open`](crate::Manager::open). The other
@@ -34,6 +38,9 @@ use crate::{Forward, Types};
 /// It forwards key commands, asks for pre-votes, hands the lead over, and sends long entries and snapshots in pieces that
 /// leave room for heartbeats. A snapshot's transfer continues where it was after a silence of up to 20 seconds. Entries travel
 /// as the log stores them, so a node refuses one that its types would misread.
+///
+/// Each request names the sender's cluster, and a node refuses the requests of another. That guards against a wrong address. **It is
+/// no authentication**: anyone who has seen a request can name the cluster.
 ///
 /// A type that wraps it must pass [`Forward::for_node`] on.
 ///
@@ -62,7 +69,8 @@ impl<T> Network<T> {
     where
         T: Transport<C>,
     {
-        let link = Link::new(Arc::clone(&self.transport), to, node);
+        let standing = self.context.as_ref().map(|it| it.standing().clone()).unwrap_or_default();
+        let link = Link::new(Arc::clone(&self.transport), (to, node), standing);
         Client { link, context: self.context.clone(), sends_log, snapshots: Default::default() }
     }
 }
@@ -90,7 +98,8 @@ impl<C: Types, T: Transport<C>> Forward<C> for Network<T> {
     }
 
     fn for_node(self, context: NetworkContext) -> Self {
-        context.note_bound();
+        let pool = Pool::<C, T>::new(Arc::clone(&self.transport), context.standing().clone());
+        context.bind(Box::new(Arc::new(pool) as Arc<dyn Courier<C>>));
         Self { context: Some(context), ..self }
     }
 }

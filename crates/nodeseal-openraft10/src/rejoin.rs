@@ -60,6 +60,8 @@ pub struct Rejoin<C: RaftTypeConfig> {
     done: Mutex<WatchSenderOf<C, bool>>,
     #[cfg(feature = "network")]
     inbox: crate::network::Inbox<C>,
+    #[cfg(feature = "network")]
+    context: crate::NetworkContext,
 }
 
 impl<C: Types> Rejoin<C> {
@@ -67,8 +69,10 @@ impl<C: Types> Rejoin<C> {
     ///
     /// # Errors
     ///
-    /// Fails like [`LogStore::new`](crate::LogStore::new).
+    /// Fails like [`LogStore::new`](crate::LogStore::new), and with `InvalidInput` if the store belongs to another raft id.
     pub fn new(id: C::NodeId, store: Store) -> io::Result<Self> {
+        let seat = nodeseal_raft::seat::Seat::of(&store)?;
+        seat.check(&id.to_string())?;
         let (done, _) = C::watch_channel(store.accepted().is_empty());
         Ok(Self {
             id,
@@ -76,6 +80,8 @@ impl<C: Types> Rejoin<C> {
             done: Mutex::new(done),
             #[cfg(feature = "network")]
             inbox: Default::default(),
+            #[cfg(feature = "network")]
+            context: crate::NetworkContext::without_manager(seat),
         })
     }
 

@@ -8,6 +8,7 @@ use nodeseal::store::VerifiedBackup;
 use nodeseal::{Error, Protector, Store, UnlockKey};
 use nodeseal_raft::format::{LeaderId, Membership};
 use nodeseal_raft::machine::Application;
+use nodeseal_raft::seat::Seat;
 use openraft::vote::RaftLeaderId;
 
 use crate::{Types, convert};
@@ -47,8 +48,9 @@ pub fn restore<C: Types>(
     node: C::Node,
     state: &Cluster,
 ) -> Result<(), Error> {
-    let (leader, membership) = alone::<C>(id, node)?;
-    nodeseal_raft::machine::restore(store, leader, membership, state)
+    let (seat, (leader, membership)) = (seat_of(&id), alone::<C>(id, node)?);
+    nodeseal_raft::machine::restore(store, leader, membership, state)?;
+    seat.save(store)
 }
 
 /// Creates the node `id`, as the only member of a new cluster, from the backup of a [`WithKeys`](crate::WithKeys).
@@ -86,8 +88,11 @@ pub fn restore_with<C: Types, A: Application<Command = C::D>>(
     node: C::Node,
     create: impl FnOnce(Protector) -> io::Result<(Store, A)>,
 ) -> Result<(Store, A), Error> {
-    let (leader, membership) = alone::<C>(id, node)?;
-    nodeseal_raft::machine::restore_with(backup, new_key, leader, membership, create)
+    let (seat, (leader, membership)) = (seat_of(&id), alone::<C>(id, node)?);
+    let (store, application) =
+        nodeseal_raft::machine::restore_with(backup, new_key, leader, membership, create)?;
+    seat.save(&store)?;
+    Ok((store, application))
 }
 
 /// Returns the state for [`restore`] from the backup of [`Manager::backup_alone`](crate::Manager::backup_alone) or
@@ -117,6 +122,11 @@ pub fn state_in<C: Types>(
     new_key: Option<&UnlockKey>,
 ) -> Result<Cluster, Error> {
     nodeseal_raft::machine::state_in::<C::NodeId, C::Node>(backup, new_key)
+}
+
+/// The restored state has the cluster's id.
+fn seat_of(id: &impl ToString) -> Seat {
+    Seat { id: Some(id.to_string()), ..Seat::default() }
 }
 
 /// The first leader and the members of a cluster.

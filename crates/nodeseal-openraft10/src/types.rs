@@ -1,7 +1,7 @@
 //! The adapter's bounds on openraft's type configuration.
 
 use nodeseal_raft::{Data, NodeId};
-use openraft::{Membership, RaftTypeConfig};
+use openraft::{ChangeMembers, Membership, RaftTypeConfig};
 
 use crate::{EntryData, LeaderParts};
 
@@ -9,8 +9,8 @@ use crate::{EntryData, LeaderParts};
 /// it.
 ///
 /// Node ids, node data and the application's data are stored as their `serde` implementation writes
-/// them. For a directory that openraft 0.9 wrote, these must stay unchanged. `Membership` must be openraft's own, as
-/// it is by default.
+/// them. For a directory that openraft 0.9 wrote, these must stay unchanged. `Membership` and `MembershipEdit` must be
+/// openraft's own, as they are by default.
 ///
 /// The default [`Encoding`](crate::Encoding) is postcard, which has [limits](Data).
 pub trait Types:
@@ -22,6 +22,10 @@ pub trait Types:
         LeaderId: LeaderParts,
         Entry: EntryData,
         Membership = Membership<<Self as RaftTypeConfig>::NodeId, <Self as RaftTypeConfig>::Node>,
+        MembershipEdit = ChangeMembers<
+            <Self as RaftTypeConfig>::NodeId,
+            <Self as RaftTypeConfig>::Node,
+        >,
     >
 {
 }
@@ -35,6 +39,10 @@ impl<C> Types for C where
             LeaderId: LeaderParts,
             Entry: EntryData,
             Membership = Membership<<C as RaftTypeConfig>::NodeId, <C as RaftTypeConfig>::Node>,
+            MembershipEdit = ChangeMembers<
+                <C as RaftTypeConfig>::NodeId,
+                <C as RaftTypeConfig>::Node,
+            >,
         >
 {
 }

@@ -21,6 +21,8 @@ use crate::{LogStore, SnapshotBuilder, Types};
 /// [`Manager::open_with`](crate::Manager::open_with) creates one.
 pub struct WithKeys<C: RaftTypeConfig, A> {
     machine: machine::WithKeys<C::NodeId, C::Node, A>,
+    #[cfg(feature = "network")]
+    pub(crate) replies: crate::replies::Replies<C::R>,
 }
 
 impl<C: Types, A: Application> WithKeys<C, A> {
@@ -37,7 +39,11 @@ impl<C: Types, A: Application> WithKeys<C, A> {
         let mut machine = machine::WithKeys::start(log.shared(), audit, application).await?;
         machine.expect_blank_first_entries();
         machine.replay(log.shared()).await?;
-        Ok(Self { machine })
+        Ok(Self {
+            machine,
+            #[cfg(feature = "network")]
+            replies: Default::default(),
+        })
     }
 
     /// Returns the cluster's replica, which can be used concurrently with openraft.
@@ -70,13 +76,18 @@ where
             let (mut entries, mut responders) = (Vec::new(), Vec::new());
             for read in run {
                 let (entry, responder) = read?;
-                entries.push(stored::<C>(entry)?);
-                responders.push(responder);
+                let entry = stored::<C>(entry)?;
+                responders.push((responder, entry.id.index));
+                entries.push(entry);
             }
             for (responder, reply) in responders.into_iter().zip(self.machine.apply(entries).await?)
             {
-                if let Some(responder) = responder {
-                    responder.send(reply);
+                match responder {
+                    (Some(responder), _) => responder.send(reply),
+                    #[cfg(feature = "network")]
+                    (None, index) => self.replies.offer(index, reply),
+                    #[cfg(not(feature = "network"))]
+                    (None, _) => {}
                 }
             }
         }

@@ -28,7 +28,8 @@ pub use consensus::{Consensus, Written};
 #[doc(hidden)]
 pub use consensus::{Marks, Progress, Terms, silence_limit};
 pub use error::ManagerError;
-use members::Members;
+#[doc(hidden)]
+pub use members::{Members, stand_in};
 
 use crate::machine::{AsyncReplica, ClusterCommand, ClusterOutcome};
 
@@ -119,6 +120,13 @@ impl<E> Manager<E> {
     #[must_use]
     pub const fn replica(&self) -> &AsyncReplica {
         &self.replica
+    }
+
+    /// Returns the setting of [`NodeDir::migrating`](nodeseal::NodeDir::migrating). It is public for the adapters.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_migrating(&self) -> bool {
+        self.is_migrating
     }
 
     /// Returns the node's keyring. A clone keeps the key file locked.
@@ -246,8 +254,10 @@ impl<E: Consensus> Manager<E> {
         let maintained = self.upkeep().await;
         // The payloads do not wait for another store that has to be shown to the rotation.
         let resealed = self.propose_due().await;
+        let standing = self.replica.standing().clone();
+        let seated = self.replica.on_store(move |_, store| standing.save(store)).await;
         let compacted = self.compact(0).await;
-        maintained?;
+        maintained.and(seated)?;
         resealed.and_then(|unopened| compacted.map(|()| unopened))
     }
 
@@ -293,7 +303,8 @@ impl<E: Consensus> Manager<E> {
         let mut overtaken = 0;
         loop {
             let leads = self.engine.leads().await?;
-            let (request, unopened) = match self.due_for_members(false)? {
+            let first = self.due_for_roster(leads)?;
+            let (request, unopened) = match first.or(self.due_for_members(false)?) {
                 None => self.replica.due(leads).await?,
                 request => (request, Vec::new()),
             };
@@ -305,6 +316,16 @@ impl<E: Consensus> Manager<E> {
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    fn due_for_roster(&self, leads: bool) -> io::Result<Option<Request>> {
+        let standing = self.replica.standing();
+        Ok(match standing.due(self.replica.node(), leads)? {
+            None if leads && standing.id().is_some() => {
+                Members::of(&self.engine, &self.replica)?.unrecorded()
+            }
+            due => due,
+        })
     }
 
     /// Only a wrapped cluster gets labels and stand-ins: other programs do not expect them among their nodes.
@@ -376,7 +397,9 @@ impl<E: Consensus> Manager<E> {
         Ok(written)
     }
 
-    async fn in_time<T>(
+    /// Ends `work` at the deadline. It is public for the adapters.
+    #[doc(hidden)]
+    pub async fn in_time<T>(
         &self,
         work: impl Future<Output = Result<T, ManagerError>>,
     ) -> Result<T, ManagerError> {

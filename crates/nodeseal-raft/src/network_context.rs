@@ -1,43 +1,51 @@
 //! What an adapter's network needs of a node: entries travel as its log stores them.
 
+use core::any::Any;
 use core::fmt;
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use nodeseal::secret::SecretBytes;
 
 use crate::format::{Encoding, Entry, FormatError, SnapshotMeta, TypeCheck};
+use crate::seat::Seat;
+use crate::standing::Standing;
 use crate::threads::{Budget, Signals, Threads};
 use crate::{Data, NodeId};
 
-/// The most characters that are kept of a transport's error.
+/// The most characters that are kept of a text that another node or a transport has written.
 const FAILURE: usize = 300;
 
 /// What a network has told its node.
 #[derive(Default)]
 pub(crate) struct NetworkNews {
-    /// The adapter's own network has taken the context.
-    is_bound: AtomicBool,
+    /// What the adapter's own network has left when it took the context.
+    bound: Mutex<Option<Box<dyn Any + Send>>>,
+    refused_request: Mutex<Option<String>>,
     refusal: Mutex<Option<FormatError>>,
     failures: Mutex<BTreeMap<String, String>>,
 }
 
 impl NetworkNews {
+    /// Returns why this node has refused a request, if it has since the last call.
+    pub(crate) fn take_refused_request(&self) -> Option<String> {
+        locked(&self.refused_request).take()
+    }
+
     /// Returns the cause for which this node has refused the latest entries that it was sent.
     pub(crate) fn refusal(&self) -> MutexGuard<'_, Option<FormatError>> {
-        self.refusal.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.refusal)
     }
 
     /// Returns, by raft id, why the members did not take the latest entries or snapshot that this node has sent them.
     pub(crate) fn failures(&self) -> MutexGuard<'_, BTreeMap<String, String>> {
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.failures)
     }
 }
 
-/// The tie between a node and the adapter's own network: the log's encoding, news of purges and of the stop, and the
-/// network's reports. It keeps no file open. A wrapper of that network only passes it on, as the adapter's
+/// The tie between a node and the adapter's own network: the log's encoding, the node's cluster, news of purges and of the
+/// stop, and the network's reports. It keeps no file open. A wrapper of that network only passes it on, as the adapter's
 /// `Forward::for_node` shows.
 #[derive(Clone)]
 pub struct NetworkContext {
@@ -46,46 +54,69 @@ pub struct NetworkContext {
     signals: Arc<Signals>,
     budget: Option<Arc<Budget>>,
     news: Arc<NetworkNews>,
+    standing: Standing,
 }
 
 /// These calls are public for the adapters.
 #[doc(hidden)]
 impl NetworkContext {
-    pub(crate) fn new(threads: &Threads, news: Arc<NetworkNews>) -> io::Result<Self> {
+    pub(crate) fn new(
+        threads: &Threads,
+        news: Arc<NetworkNews>,
+        standing: Standing,
+    ) -> io::Result<Self> {
         Ok(Self {
             encoding: Encoding::of(threads.store())?,
             check: TypeCheck::of(threads.store()),
             signals: Arc::clone(threads.signals()),
             budget: Some(Arc::clone(threads.budget())),
             news,
+            standing,
         })
     }
 
     /// Returns the context of a node that only receives, and has no manager yet.
     #[must_use]
-    pub fn without_manager() -> Self {
-        let (signals, news) = Default::default();
-        Self { encoding: Encoding::Postcard, check: TypeCheck::On, signals, budget: None, news }
+    pub fn without_manager(seat: Seat) -> Self {
+        let ((signals, news), standing) = (Default::default(), Standing::new(Weak::new(), seat));
+        Self {
+            encoding: Encoding::Postcard,
+            check: TypeCheck::On,
+            signals,
+            budget: None,
+            news,
+            standing,
+        }
     }
 
-    /// Records that the node runs on the adapter's own network.
-    pub fn note_bound(&self) {
-        self.news.is_bound.store(true, SeqCst);
-    }
-
-    /// Returns `true` after [`NetworkContext::note_bound`].
+    /// Returns the node's place in its cluster.
     #[must_use]
-    pub fn is_bound(&self) -> bool {
-        self.news.is_bound.load(SeqCst)
+    pub const fn standing(&self) -> &Standing {
+        &self.standing
+    }
+
+    /// Records that the node runs on the adapter's own network, and leaves a `part` of that for the node's start. So a type that
+    /// wraps the network has nothing further to pass on.
+    pub fn bind(&self, part: Box<dyn Any + Send>) {
+        *locked(&self.news.bound) = Some(part);
+    }
+
+    /// Takes what [`NetworkContext::bind`] has left.
+    #[must_use]
+    pub fn take_bound(&self) -> Option<Box<dyn Any + Send>> {
+        locked(&self.news.bound).take()
+    }
+
+    /// Records why this node has refused a request, for an alert.
+    pub fn note_refused_request(&self, why: &str) {
+        *locked(&self.news.refused_request) = Some(one_line(why));
     }
 
     /// Records why `member` did not take entries or a snapshot, or that it did.
     pub fn note_sent(&self, member: &impl fmt::Display, failure: Option<&io::Error>) {
         let mut failures = self.news.failures();
         if let Some(error) = failure {
-            // A transport may quote a whole error page.
-            let why = error.to_string().replace(char::is_control, " ");
-            failures.insert(member.to_string(), why.chars().take(FAILURE).collect());
+            failures.insert(member.to_string(), one_line(&error.to_string()));
         } else if !failures.is_empty() {
             failures.remove(&member.to_string());
         }
@@ -147,6 +178,17 @@ impl NetworkContext {
         }
         error.into()
     }
+}
+
+/// Returns a short line, because a transport may quote a whole error page, and a sender chooses its own name.
+#[doc(hidden)]
+#[must_use]
+pub fn one_line(text: &str) -> String {
+    text.chars().take(FAILURE).map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl fmt::Debug for NetworkContext {

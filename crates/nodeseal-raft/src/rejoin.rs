@@ -16,6 +16,7 @@ use nodeseal::cluster::Replica;
 use nodeseal::store::Change;
 
 use crate::format::{HardState, LogId, SnapshotMeta, Vote};
+use crate::seat::Seat;
 use crate::threads::Threads;
 use crate::{Data, NodeId, Snapshots, Transfer, state};
 
@@ -141,6 +142,9 @@ impl Rejoin {
 pub fn accept_loss(store: &Store) -> Result<(), nodeseal::Error> {
     let mut change = Change::new();
     Replica::note_loss(store, change.clear_accepted());
+    // The cluster's id may be among the lost entries, and an empty log is now no mistake.
+    let id = Seat::of(store).map_err(nodeseal::Error::Stream)?.id;
+    Seat { id, has_begun: true, ..Seat::default() }.put(&mut change)?;
     store.apply(change)
 }
 

@@ -96,7 +96,7 @@ where
     /// # Errors
     ///
     /// Fails like [`NodeDir::open`], [`LogStore::new`], [`Machine::start`](nodeseal_raft::machine::Machine::start)
-    /// and [`Raft::new`].
+    /// and [`Raft::new`], and with `InvalidInput` if the directory belongs to another raft id.
     /// If the store has an [accepted loss](nodeseal::Store::accepted), run [`Rejoin`](crate::Rejoin) first.
     pub async fn open(
         id: C::NodeId,
@@ -140,7 +140,12 @@ where
         let log = LogStore::with(open_log(dir, keyring).await?, SETTINGS)?;
         let machine = WithKeys::start(&log, dir.audit_path(), application).await?;
         let replica = machine.replica().clone();
-        Self::launch(id, config, network, dir, log, (machine, replica)).await
+        #[cfg(feature = "network")]
+        let replies = machine.replies.clone();
+        let manager = Self::launch(id, config, network, dir, log, (machine, replica)).await?;
+        #[cfg(feature = "network")]
+        let manager = manager.with_replies(replies);
+        Ok(manager)
     }
 }
 
@@ -163,16 +168,24 @@ where
         // A network without `pre_vote` grants each by itself, and elects as it would without.
         config.enable_pre_vote.get_or_insert(true);
         let context = replica.network_context()?;
-        let network = network.for_node(context.clone());
+        let (network, standing) = (network.for_node(context.clone()), context.standing());
+        let bound = context.take_bound();
+        standing.seat().check(&id.to_string())?;
+        if bound.is_some() || !standing.seat().clusters.is_empty() {
+            standing.begin(id.to_string());
+        }
         // A leader without a majority must fall silent, or a follower that hears it lets nobody else be elected. That cancels
         // a snapshot's transfer, which only our network resumes. Without heartbeats, every idle leader would fall silent.
-        if context.is_bound() && config.enable_heartbeat && config.enable_tick {
+        if bound.is_some() && config.enable_heartbeat && config.enable_tick {
             let least = config.election_timeout_max.saturating_mul(2);
             config.quorum_loss_probe_interval.get_or_insert(least);
         }
         let raft = Raft::new(id, config.into(), network.clone(), log, machine).await;
         let raft = raft.map_err(io::Error::other)?;
-        let mut manager = Self::new(raft.clone(), replica, network);
+        let manager = Self::bare(raft.clone(), replica, network);
+        #[cfg(feature = "network")]
+        let manager = manager.seated(bound).await?;
+        let mut manager = manager;
         let shut_down = async move { drop(raft.shutdown().await) };
         drop(C::spawn(manager.shared.maintenance(dir.clone(), shut_down)));
         Ok(manager)
@@ -183,7 +196,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     /// Writes one of your application's own commands, and returns its reply. No command that passes can control the keys,
     /// or stop the leader by its size or its encoding. One that makes [`Application::apply`] fail still stops the nodes.
     ///
-    /// Call it on the leader. Like openraft's `client_write`, it does not forward. `ForwardToLeader` means that nothing was
+    /// Call it on the leader. Unlike `submit` (feature `network`), it does not forward. `ForwardToLeader` means that nothing was
     /// written, so try again also if it names no leader, as right after a hand-over. After any other inner error, the command may
     /// have been written. While the disk is nearly full, the call waits for a purge.
     ///

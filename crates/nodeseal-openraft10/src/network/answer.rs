@@ -18,13 +18,16 @@ use openraft::type_config::TypeConfigExt;
 use serde::Deserialize;
 use serde::de::value::{BytesDeserializer, Error as SerdeError};
 
+use super::admit::admit;
 use super::inbox::{Held, Inbox, Work};
 use super::message::{
-    Call, MAX_CALL, MAX_ENTRIES, MAX_REQUEST, Reply, decode, head, invalid, new_id, take_entry,
+    Call, MAX_CALL, MAX_ENTRIES, MAX_REQUEST, Reply, Request, Stamp, decode_request, head, invalid,
+    new_id, take_entry,
 };
 use super::server::Server;
 use crate::Types;
 use crate::convert::{loaded, log_id, to_log_id, to_meta, to_vote, vote};
+use crate::errand::removed;
 
 /// The time after which a call is answered with [`Reply::Working`], so that its caller can tell slow work from a silent link.
 const WORK: Duration = Duration::from_millis(300);
@@ -36,8 +39,8 @@ pub(crate) async fn answer<C: Types>(
     inbox: &Inbox<C>,
     request: &[u8],
 ) -> Vec<u8> {
-    let (id, call) = decode::<(C::NodeId, Call<C::NodeId>)>(request);
-    let is_final = call.as_ref().is_ok_and(|((_, call), _)| call.is_final());
+    let (id, call) = decode_request::<C::NodeId>(request);
+    let is_final = call.as_ref().is_ok_and(|it| it.call.is_final());
     if let Some(again) = is_final.then(|| inbox.replied(id)).flatten() {
         return again;
     }
@@ -64,17 +67,10 @@ struct Receiver<C: Types, S> {
     inbox: Inbox<C>,
 }
 
-/// The receiver's id and the call, and the tail.
-type Request<'a, N> = ((N, Call<N>), &'a [u8]);
-
 impl<C: Types, S: Server<C>> Receiver<C, S> {
-    async fn reply(
-        self,
-        ((to, call), tail): Request<'_, C::NodeId>,
-    ) -> io::Result<Reply<C::NodeId>> {
-        if to != *self.node.id() {
-            return Err(io::Error::other(format!("this is node {}, not {to}", self.node.id())));
-        }
+    async fn reply(self, request: Request<'_, C::NodeId>) -> io::Result<Reply<C::NodeId>> {
+        admit(&self.node, &self.context, &self.inbox.unstamped, &request).await?;
+        let Request { stamp, call, tail, .. } = request;
         // The leader sends no heartbeat while one is in flight, so a slow disk would cause an election.
         let is_heartbeat = matches!(call, Call::Append { .. }) && tail.is_empty();
         let keep = self.keeper();
@@ -89,10 +85,10 @@ impl<C: Types, S: Server<C>> Receiver<C, S> {
                     keep(of, Held::Parts(whole));
                     return Ok(Reply::Done);
                 }
-                let ((_, call), tail): Request<'_, C::NodeId> = decode(whole.expose()).1?;
-                (self.begin(call, tail)?, tail.len())
+                let Request { call, tail, .. } = decode_request(whole.expose()).1?;
+                (self.begin(stamp, call, tail)?, tail.len())
             }
-            call => (self.begin(call, tail)?, tail.len()),
+            call => (self.begin(stamp, call, tail)?, tail.len()),
         };
         match C::timeout(WORK, &mut work).await {
             Ok(reply) => reply,
@@ -126,14 +122,24 @@ impl<C: Types, S: Server<C>> Receiver<C, S> {
     }
 
     /// Reads a call, and returns the work on it.
-    fn begin(self, call: Call<C::NodeId>, tail: &[u8]) -> io::Result<Work<C::NodeId>> {
+    fn begin(
+        self,
+        stamp: Option<Stamp>,
+        call: Call<C::NodeId>,
+        tail: &[u8],
+    ) -> io::Result<Work<C::NodeId>> {
         let to_id = |id: Option<_>| id.map(to_log_id::<C>).transpose();
+        let is_removed = || stamp.as_ref().is_some_and(|it| self.node.has_removed(&it.from));
         let keep = self.keeper();
         Ok(match call {
             Call::Wait(_) | Call::Part { .. } => return Err(invalid("a part holds another part")),
+            // Or it would report its keys again, and every later key change would wait for it.
+            Call::Hello | Call::Prepare | Call::Sync | Call::Forward { .. } if is_removed() => {
+                return Err(removed());
+            }
             // The caller then sends its command later.
-            Call::Hello if self.inbox.is_crowded() => return Err(busy()),
-            Call::Hello => {
+            Call::Hello | Call::Prepare if self.inbox.is_crowded() => return Err(busy()),
+            Call::Hello | Call::Prepare => {
                 let ticket = new_id();
                 keep(ticket, Held::Ticket);
                 ready(Ok(Reply::Ticket(ticket))).boxed()
@@ -156,13 +162,21 @@ impl<C: Types, S: Server<C>> Receiver<C, S> {
             }
             Call::Sync => self.node.write(ClusterCommand::default()).map_ok(Reply::Written).boxed(),
             Call::Forward { ticket } => {
-                // Tickets are in memory alone, so no restart or election can bring a used one back.
-                let Some(Held::Ticket) = self.inbox.take(ticket) else {
-                    return Err(invalid("the request has arrived before, or too late"));
-                };
+                self.use_up(ticket)?;
                 let command =
                     ClusterCommand::deserialize(BytesDeserializer::<SerdeError>::new(tail));
                 self.node.write(command.map_err(io::Error::other)?).map_ok(Reply::Written).boxed()
+            }
+            Call::Probe => {
+                let standing = self.context.standing();
+                let stamps = !standing.clusters(&standing.view()).is_empty();
+                ready(Ok(Reply::Probed { stamps })).boxed()
+            }
+            Call::Errand { ticket } => {
+                ticket.map_or(Ok(()), |ticket| self.use_up(ticket))?;
+                let desk =
+                    self.node.desk().ok_or_else(|| io::Error::other("the node is rejoining"))?;
+                desk.serve(tail.into(), is_removed()).map_ok(Reply::Errand).boxed()
             }
             Call::Begin { of } => {
                 let meta = to_meta::<C>(self.context.decode_meta(tail)?)?;
@@ -189,6 +203,14 @@ impl<C: Types, S: Server<C>> Receiver<C, S> {
                 })
             }
         })
+    }
+
+    /// Tickets are in memory alone, so no restart or election can bring a used one back.
+    fn use_up(&self, ticket: u64) -> io::Result<()> {
+        match self.inbox.take(ticket) {
+            Some(Held::Ticket) => Ok(()),
+            _ => Err(invalid("the request has arrived before, or too late")),
+        }
     }
 
     /// Returns the snapshot to the inbox after each poll, so that it outlasts a call that its sender has given up.

@@ -13,6 +13,7 @@ use openraft::type_config::TypeConfigExt;
 use openraft::type_config::alias::{InstantOf, SnapshotMetaOf};
 use openraft::{Instant, RaftTypeConfig};
 
+use super::admit::Unstamped;
 use super::message::{MAX_CALL, Reply};
 
 /// The most calls that are held, and their bytes. Beyond either, the oldest is dropped.
@@ -45,7 +46,10 @@ struct Calls<C: RaftTypeConfig> {
 }
 
 /// Clones share the calls.
-pub(crate) struct Inbox<C: RaftTypeConfig>(Arc<Mutex<Calls<C>>>);
+pub(crate) struct Inbox<C: RaftTypeConfig> {
+    calls: Arc<Mutex<Calls<C>>>,
+    pub(super) unstamped: Unstamped<C>,
+}
 
 impl<C: RaftTypeConfig> Held<C> {
     const fn len(&self) -> usize {
@@ -60,7 +64,7 @@ impl<C: RaftTypeConfig> Held<C> {
 
 impl<C: RaftTypeConfig> Inbox<C> {
     fn calls(&self) -> MutexGuard<'_, Calls<C>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns `true` if a further ticket could push out a call that has begun.
@@ -123,16 +127,13 @@ impl<C: RaftTypeConfig> Inbox<C> {
 
 impl<C: RaftTypeConfig> Clone for Inbox<C> {
     fn clone(&self) -> Self {
-        Self(Arc::clone(&self.0))
+        Self { calls: Arc::clone(&self.calls), unstamped: self.unstamped.clone() }
     }
 }
 
 impl<C: RaftTypeConfig> Default for Inbox<C> {
     fn default() -> Self {
-        Self(Arc::new(Mutex::new(Calls {
-            all: VecDeque::new(),
-            is_swept: false,
-            replies: VecDeque::new(),
-        })))
+        let calls = Calls { all: VecDeque::new(), is_swept: false, replies: VecDeque::new() };
+        Self { calls: Arc::new(Mutex::new(calls)), unstamped: Unstamped::default() }
     }
 }

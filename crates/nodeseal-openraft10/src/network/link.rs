@@ -7,13 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nodeseal::secret::SecretBytes;
+use nodeseal_raft::standing::Standing;
 use openraft::Instant;
 use openraft::type_config::TypeConfigExt;
 use openraft::type_config::alias::InstantOf;
 
-use super::message::{Call, MAX_REQUEST, Reply, decode, encode, invalid, new_id};
+use super::message::{Call, MAX_REQUEST, Reply, Stamp, decode_reply, encode, invalid, new_id};
 use super::transport::Transport;
 use crate::Types;
+use crate::errand::Member;
 
 /// The limit for connecting, with the handshake.
 const CONNECT: Duration = Duration::from_secs(3);
@@ -50,11 +52,29 @@ pub(super) struct Link<C: Types, T: Transport<C>> {
     ceiling: Option<(usize, InstantOf<C>)>,
     /// The time of the quickest short call.
     round_trip: Option<Duration>,
+    standing: Standing,
+    /// The node could not read a stamp, and has taken each request since.
+    is_unstamped: bool,
 }
 
 impl<C: Types, T: Transport<C>> Link<C, T> {
-    pub(super) const fn new(transport: Arc<T>, to: C::NodeId, node: C::Node) -> Self {
-        Self { transport, to, node, idle: None, earned: None, ceiling: None, round_trip: None }
+    pub(super) fn new(transport: Arc<T>, (to, node): Member<C>, standing: Standing) -> Self {
+        let (idle, earned, ceiling, round_trip) = (None, None, None, None);
+        Self {
+            transport,
+            to,
+            node,
+            idle,
+            earned,
+            ceiling,
+            round_trip,
+            standing,
+            is_unstamped: false,
+        }
+    }
+
+    pub(super) fn leads_to(&self, (id, node): &Member<C>) -> bool {
+        self.to == *id && self.node == *node
     }
 
     pub(super) const fn to(&self) -> &C::NodeId {
@@ -86,23 +106,56 @@ impl<C: Types, T: Transport<C>> Link<C, T> {
         call: Call<C::NodeId>,
         tail: &[&[u8]],
     ) -> io::Result<Reply<C::NodeId>> {
-        // The manager has a deadline for a command, and openraft cancels a snapshot.
-        let may_last = matches!(call, Call::Sync | Call::Forward { .. } | Call::Install { .. });
-        let (of, request) = self.request(call, tail)?;
-        let mut reply = self.deliver(of, request.expose()).await?;
+        let was_unstamped = mem::take(&mut self.is_unstamped);
+        let stamp = if was_unstamped { None } else { self.stamp() };
+        let reply = self.send_with(stamp.as_ref(), &call, tail).await?;
+        if stamp.is_some() && reply.is_too_new() {
+            let reply = self.send_with(None, &call, tail).await?;
+            self.is_unstamped = !matches!(reply, Reply::Failed(_));
+            return Ok(reply);
+        }
+        self.is_unstamped = was_unstamped && !matches!(reply, Reply::Failed(_));
+        Ok(reply)
+    }
+
+    /// Returns `None` while this node does not know its cluster.
+    fn stamp(&self) -> Option<Stamp> {
+        let (from, view) = (self.standing.id()?.to_owned(), self.standing.view());
+        let clusters = Some(self.standing.clusters(&view)).filter(|ids| !ids.is_empty())?;
+        Some(Stamp { clusters, from, has_begun: view.name_of(&self.to.to_string()).is_some() })
+    }
+
+    async fn send_with(
+        &mut self,
+        stamp: Option<&Stamp>,
+        call: &Call<C::NodeId>,
+        tail: &[&[u8]],
+    ) -> io::Result<Reply<C::NodeId>> {
+        // The manager has a deadline for a command and an errand, and openraft cancels a snapshot.
+        let may_last = matches!(
+            call,
+            Call::Sync | Call::Forward { .. } | Call::Install { .. } | Call::Errand { .. }
+        );
+        let (of, request) = self.request(stamp, call, tail)?;
+        let mut reply = self.deliver(stamp, of, request.expose()).await?;
         let late = C::now() + BUSY;
         while let Reply::Working(id) = reply {
             if !may_last && C::now() > late {
                 return Err(io::ErrorKind::TimedOut.into());
             }
-            let (id, wait) = self.request(Call::Wait(id), &[])?;
+            let (id, wait) = self.request(stamp, &Call::Wait(id), &[])?;
             reply = self.exchange(id, wait.expose()).await?;
         }
         Ok(reply)
     }
 
     /// Sends the request `of`, in parts if it is long. What may have been too long for the route is repeated in shorter ones.
-    async fn deliver(&mut self, of: u64, request: &[u8]) -> io::Result<Reply<C::NodeId>> {
+    async fn deliver(
+        &mut self,
+        stamp: Option<&Stamp>,
+        of: u64,
+        request: &[u8],
+    ) -> io::Result<Reply<C::NodeId>> {
         let mut at = 0;
         loop {
             let is_whole = at == 0 && request.len() <= self.piece() + PIECE / 8;
@@ -112,7 +165,7 @@ impl<C: Types, T: Transport<C>> Link<C, T> {
                 self.exchange(of, request).await
             } else {
                 let (id, part) =
-                    self.request(Call::Part { of, at, is_last }, &[&request[at..end]])?;
+                    self.request(stamp, &Call::Part { of, at, is_last }, &[&request[at..end]])?;
                 self.exchange(id, part.expose()).await
             };
             match reply {
@@ -126,17 +179,22 @@ impl<C: Types, T: Transport<C>> Link<C, T> {
         }
     }
 
-    fn request(&self, call: Call<C::NodeId>, tail: &[&[u8]]) -> io::Result<(u64, SecretBytes)> {
+    fn request(
+        &self,
+        stamp: Option<&Stamp>,
+        call: &Call<C::NodeId>,
+        tail: &[&[u8]],
+    ) -> io::Result<(u64, SecretBytes)> {
         let id = new_id();
-        Ok((id, encode(id, &(&self.to, call), tail)?))
+        Ok((id, encode(id, stamp, (&self.to, call), tail)?))
     }
 
     async fn exchange(&mut self, id: u64, request: &[u8]) -> io::Result<Reply<C::NodeId>> {
         // A failure may mean that the link has become slower.
         let (piece, earned, began) = (self.piece(), mem::take(&mut self.earned), C::now());
         let (to, reply) = self.carry(request).await?;
-        let (answers, reply) = decode(&reply);
-        let (reply, _) = reply?;
+        let (answers, reply) = decode_reply(&reply);
+        let reply = reply?;
         if answers != id {
             return Err(invalid("the reply belongs to another call"));
         }

@@ -13,6 +13,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 const VERSION: u8 = 1;
+/// The version of a request that has a [`Stamp`].
+const STAMPED: u8 = 2;
+/// The reply of every release to a request that it cannot read, which has had no effect. Never change it.
+const TOO_NEW: &str = "the message is damaged, or needs a later version of nodeseal";
 
 /// The greatest length of a request, in bytes. A route with a lower limit works too, down to 128 KiB: after a request
 /// has failed, the sender keeps to shorter ones for a minute.
@@ -22,7 +26,24 @@ pub(super) const MAX_CALL: usize = 80 << 20;
 /// The most entries in a call. A full batch of blank ones has fewer.
 pub(super) const MAX_ENTRIES: usize = 1 << 16;
 
-/// A request's value is the receiver's id, and one of these.
+pub(super) struct Request<'a, N> {
+    pub(super) stamp: Option<Stamp>,
+    /// The receiver's id.
+    pub(super) to: N,
+    pub(super) call: Call<N>,
+    pub(super) tail: &'a [u8],
+}
+
+/// What a sender knows of its cluster, and of the receiver.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Stamp {
+    pub(super) clusters: Vec<String>,
+    /// The sender's raft id, as text.
+    pub(super) from: String,
+    /// The receiver has held the log before.
+    pub(super) has_begun: bool,
+}
+
 #[derive(Serialize, Deserialize)]
 pub(super) enum Call<N> {
     /// Asks for a [`Reply::Ticket`].
@@ -72,9 +93,25 @@ pub(super) enum Call<N> {
         len: u64,
         vote: Vote<N>,
     },
+    /// Asks whether the receiver stamps its requests.
+    Probe,
+    /// Like [`Call::Hello`], but a node that knows no errand refuses it.
+    Prepare,
+    /// The tail is a manager's errand. One with a ticket is done at most once.
+    Errand {
+        ticket: Option<u64>,
+    },
 }
 
 impl<N> Call<N> {
+    /// Returns the leader or candidate that makes the call.
+    pub(super) const fn leader(&self) -> Option<&N> {
+        match self {
+            Self::Append { vote, .. } | Self::Vote { vote, .. } => vote.leader.node.as_ref(),
+            _ => None,
+        }
+    }
+
     /// Returns `true` if the call uses up what the receiver has held for it, so that a repeat would fail.
     pub(super) const fn is_final(&self) -> bool {
         matches!(
@@ -83,6 +120,7 @@ impl<N> Call<N> {
                 | Self::Part { is_last: true, .. }
                 | Self::Forward { .. }
                 | Self::Install { .. }
+                | Self::Errand { ticket: Some(_) }
         )
     }
 }
@@ -100,9 +138,15 @@ pub(super) enum Reply<N> {
     Voted { vote: Vote<N>, is_granted: bool, last: Option<LogId<N>> },
     Written(Option<ClusterOutcome>),
     Installed(Vote<N>),
+    Probed { stamps: bool },
+    Errand(Vec<u8>),
 }
 
 impl<N> Reply<N> {
+    pub(super) fn is_too_new(&self) -> bool {
+        matches!(self, Self::Failed(why) if why == TOO_NEW)
+    }
+
     /// Returns the receiver's refusal as an error.
     pub(super) fn unless_failed(self) -> io::Result<Self> {
         match self {
@@ -117,14 +161,20 @@ pub(super) fn new_id() -> u64 {
     RandomState::new().hash_one(())
 }
 
-/// Returns a message without its tail.
+/// Returns a reply, or an unstamped request without its tail.
 pub(super) fn head(id: u64, value: &impl Serialize) -> io::Result<Vec<u8>> {
     postcard::to_stdvec(&(VERSION, id.to_le_bytes(), value)).map_err(io::Error::other)
 }
 
-/// Takes the tail in slices, so that a batch of entries is copied only once.
-pub(super) fn encode(id: u64, value: &impl Serialize, tail: &[&[u8]]) -> io::Result<SecretBytes> {
-    let head = head(id, value)?;
+/// Returns a request. It takes the tail in slices, so that a batch of entries is copied only once.
+pub(super) fn encode<N: Serialize>(
+    id: u64,
+    stamp: Option<&Stamp>,
+    call: (&N, &Call<N>),
+    tail: &[&[u8]],
+) -> io::Result<SecretBytes> {
+    let stamped = |stamp| postcard::to_stdvec(&(STAMPED, id.to_le_bytes(), stamp, call));
+    let head = stamp.map_or_else(|| head(id, &call), |it| stamped(it).map_err(io::Error::other))?;
     let mut message =
         SecretBytes::with_capacity(head.len() + tail.iter().map(|it| it.len()).sum::<usize>());
     message.extend_from_slice(&head);
@@ -132,14 +182,35 @@ pub(super) fn encode(id: u64, value: &impl Serialize, tail: &[&[u8]]) -> io::Res
     Ok(message)
 }
 
-/// Returns the call's id, which every version has in the same place, and the value with the tail.
-pub(super) fn decode<T: DeserializeOwned>(message: &[u8]) -> (u64, io::Result<(T, &[u8])>) {
-    let Ok(((version, id), rest)) = postcard::take_from_bytes::<(u8, _)>(message) else {
+/// Returns the call's id, and the request.
+pub(super) fn decode_request<N: DeserializeOwned>(
+    message: &[u8],
+) -> (u64, io::Result<Request<'_, N>>) {
+    decode(message, |version, rest| {
+        let (stamp, rest) = match version {
+            VERSION => (None, rest),
+            STAMPED => postcard::take_from_bytes(rest).map(|(it, rest)| (Some(it), rest)).ok()?,
+            _ => return None,
+        };
+        let ((to, call), tail) = postcard::take_from_bytes(rest).ok()?;
+        Some(Request { stamp, to, call, tail })
+    })
+}
+
+/// Returns the call's id, and the reply.
+pub(super) fn decode_reply<N: DeserializeOwned>(message: &[u8]) -> (u64, io::Result<Reply<N>>) {
+    decode(message, |version, rest| postcard::from_bytes(rest).ok().filter(|_| version == VERSION))
+}
+
+/// Every version has the call's id in the same place. `read` gets the version, and what follows the id.
+fn decode<'a, T>(
+    message: &'a [u8],
+    read: impl FnOnce(u8, &'a [u8]) -> Option<T>,
+) -> (u64, io::Result<T>) {
+    let Ok(((version, id), rest)) = postcard::take_from_bytes(message) else {
         return (0, Err(invalid("the message is cut short")));
     };
-    let value = (version == VERSION).then(|| postcard::take_from_bytes(rest).ok()).flatten();
-    let why = "the message is damaged, or needs a later version of nodeseal";
-    (u64::from_le_bytes(id), value.ok_or_else(|| invalid(why)))
+    (u64::from_le_bytes(id), read(version, rest).ok_or_else(|| invalid(TOO_NEW)))
 }
 
 /// Returns what precedes an entry in the tail of [`Call::Append`].

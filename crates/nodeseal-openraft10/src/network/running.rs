@@ -1,10 +1,13 @@
 //! A running node as the receiver of requests.
 
 use std::io;
+use std::sync::Arc;
 
 use nodeseal_raft::Transfer;
 use nodeseal_raft::machine::{ClusterCommand, ClusterOutcome};
+use nodeseal_raft::standing::Standing;
 use openraft::Raft;
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::{
     AppendEntriesRequest, AppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
@@ -13,6 +16,7 @@ use openraft::type_config::alias::SnapshotOf;
 
 use super::answer::answer;
 use super::server::Server;
+use crate::errand::Desk;
 use crate::{ClusterTypes, Forward, Manager, Snapshots, check_leader, write_as_leader};
 
 impl<C, F, S> Manager<C, F, S>
@@ -25,6 +29,7 @@ where
     /// The call takes less than half a second, and you may drop its future. It works whichever network this node has.
     ///
     /// **A request controls the cluster, so pass only those of authenticated nodes.** It holds keys, so wipe it afterward.
+    /// A request of another cluster is refused with an [alert](nodeseal::Alert::RequestRefused), but that is no authentication.
     ///
     /// A request has up to [`MAX_REQUEST`](crate::MAX_REQUEST) bytes. Between requests, the node holds up to 1,024 unfinished
     /// calls, with 128 MiB of requests in all, for 30 seconds each. A key command that arrives a second time is not written again:
@@ -41,7 +46,9 @@ where
     /// # }
     /// ```
     pub async fn answer(&self, request: &[u8]) -> Vec<u8> {
-        let node = Running { raft: self.raft().clone(), snapshots: self.snapshots() };
+        let (standing, desk) = (self.standing().clone(), self.errands.desk.clone());
+        let node =
+            Running { raft: self.raft().clone(), snapshots: self.snapshots(), standing, desk };
         answer(node, self.network_context(), &self.raft().extension(), request).await
     }
 }
@@ -49,11 +56,29 @@ where
 struct Running<C: ClusterTypes, S: RaftStateMachine<C>> {
     raft: Raft<C, S>,
     snapshots: Snapshots<C>,
+    standing: Standing,
+    desk: Option<Arc<dyn Desk>>,
 }
 
 impl<C: ClusterTypes, S: RaftStateMachine<C, SnapshotData = Transfer>> Server<C> for Running<C, S> {
     fn id(&self) -> &C::NodeId {
         self.raft.node_id()
+    }
+
+    fn is_empty(&self) -> bool {
+        // `initialize` makes the entry 0.
+        self.raft.metrics().borrow_watched().last_log_index.unwrap_or(0) == 0
+    }
+
+    fn has_removed(&self, id: &str) -> bool {
+        // In this order, because a node is recorded only after it has become a member.
+        let is_recorded = self.standing.view().has_used(id);
+        let members = self.raft.metrics().borrow_watched().membership_config.clone();
+        is_recorded && members.nodes().all(|(member, _)| member.to_string() != id)
+    }
+
+    fn desk(&self) -> Option<Arc<dyn Desk>> {
+        self.desk.clone()
     }
 
     async fn append(self, request: AppendEntriesRequest<C>) -> io::Result<AppendResult<C>> {

@@ -1,6 +1,7 @@
 //! What a request can ask of a node.
 
 use std::io;
+use std::sync::Arc;
 
 use nodeseal_raft::Transfer;
 use nodeseal_raft::machine::{ClusterCommand, ClusterOutcome};
@@ -10,9 +11,25 @@ use openraft::raft::{
 };
 use openraft::type_config::alias::SnapshotOf;
 
+use crate::errand::Desk;
+
 /// A node, for one call. The defaults are those of a node that must neither vote nor lead.
 pub(crate) trait Server<C: RaftTypeConfig>: Sized + Send + Sync + 'static {
     fn id(&self) -> &C::NodeId;
+
+    /// Returns `true` if no leader has ever written to the node's log, and no loss of it is known.
+    fn is_empty(&self) -> bool {
+        false
+    }
+
+    /// Returns `true` if the node with this raft id, as text, was removed from the cluster.
+    fn has_removed(&self, _: &str) -> bool {
+        false
+    }
+
+    fn desk(&self) -> Option<Arc<dyn Desk>> {
+        None
+    }
 
     fn append(
         self,

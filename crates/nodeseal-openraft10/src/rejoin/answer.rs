@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use nodeseal_raft::{NetworkContext, Transfer};
+use nodeseal_raft::Transfer;
 use openraft::raft::{AppendEntriesRequest, AppendResult};
 use openraft::type_config::alias::SnapshotOf;
 
@@ -23,7 +23,7 @@ impl<C: Types> Rejoin<C> {
     /// # }
     /// ```
     pub async fn answer(self: &Arc<Self>, request: &[u8]) -> Vec<u8> {
-        answer(Arc::clone(self), Ok(NetworkContext::without_manager()), &self.inbox, request).await
+        answer(Arc::clone(self), Ok(self.context.clone()), &self.inbox, request).await
     }
 }
 

@@ -16,8 +16,9 @@ use crate::machine::AsyncReplica;
 const MEMBER: &str = "nodeseal.raft-id";
 const STAND_IN: &str = "nodeseal.stands-in-for";
 
-/// The engine's members and the cluster's nodes at one moment.
-pub(super) struct Members<'a> {
+/// The engine's members and the cluster's nodes at one moment. It is public for the adapters.
+#[derive(Debug)]
+pub struct Members<'a> {
     replica: &'a AsyncReplica,
     view: Cluster,
     nodes: Vec<NodeInfo>,
@@ -26,7 +27,9 @@ pub(super) struct Members<'a> {
 }
 
 impl<'a> Members<'a> {
-    pub(super) fn of(engine: &impl Consensus, replica: &'a AsyncReplica) -> io::Result<Self> {
+    /// Lists all nodes, so do not call it for each request.
+    #[doc(hidden)]
+    pub fn of(engine: &impl Consensus, replica: &'a AsyncReplica) -> io::Result<Self> {
         let known = engine.members().or_else(|| (!replica.is_wrapped()).then(Default::default));
         let (me, all) =
             known.ok_or_else(|| io::Error::other("`WithKeys` needs `Consensus::members`"))?;
@@ -40,6 +43,40 @@ impl<'a> Members<'a> {
 
     fn has_reported(&self, id: &String) -> bool {
         self.reports().any(|node| node.labels.get(MEMBER) == Some(id))
+    }
+
+    /// Returns each manager's name with the raft id in its label.
+    fn labeled(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.reports().filter_map(|it| Some((it.labels.get(MEMBER)?.as_str(), it.id.as_str())))
+    }
+
+    /// Returns the request that records a member of an earlier release, which has only its label.
+    pub(super) fn unrecorded(&self) -> Option<Request> {
+        let mut all = self.labeled();
+        let found = all.find(|(id, _)| Cluster::can_record(id) && !self.view.has_used(id));
+        found.map(|(id, name)| Cluster::record_member(id, Some(name)))
+    }
+
+    /// Returns the name of the node that has or had this raft id, if that is known.
+    #[must_use]
+    pub fn name_of(&self, id: &str) -> Option<&str> {
+        self.view.name_of(id).or_else(|| Some(self.labeled().find(|it| it.0 == id)?.1))
+    }
+
+    /// Returns the raft id of a member with this name, other than `id`.
+    #[must_use]
+    pub fn other_named(&self, name: &str, id: &str) -> Option<&str> {
+        self.all.iter().map(String::as_str).find(|it| *it != id && self.name_of(it) == Some(name))
+    }
+
+    /// Returns the managers whose raft id is not known.
+    #[must_use]
+    pub fn without_raft_id(&self) -> Vec<NodeId> {
+        let is_known = |node: &NodeInfo| {
+            [MEMBER, STAND_IN].iter().any(|label| node.labels.contains_key(*label))
+                || self.view.member_names().any(|name| name == node.id.as_str())
+        };
+        self.reports().filter(|node| !is_known(node)).map(|node| node.id.clone()).collect()
     }
 
     /// Returns the other members that have not reported.
@@ -137,7 +174,8 @@ impl<'a> Members<'a> {
 }
 
 /// Returns the name of a member's stand-in. Members whose names collide share one, which waits for each in turn.
-fn stand_in(id: &str) -> io::Result<NodeId> {
+#[doc(hidden)]
+pub fn stand_in(id: &str) -> io::Result<NodeId> {
     let valid = id.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' });
     Ok(NodeId::new(&format!("unreported-raft-id.{}", String::from_iter(valid.take(40))))?)
 }

@@ -7,7 +7,7 @@ use nodeseal::secret::SecretBytes;
 
 use super::{Consensus, Manager};
 use crate::Data;
-use crate::format::{Encoding, Entry, FormatError, LeaderId, LogId, Payload, ValueKind};
+use crate::format::{Encoding, Entry, FormatError, LeaderId, LogId, Payload, TypeCheck, ValueKind};
 use crate::guard::Commands;
 
 /// The size of an entry from which its command is refused, in bytes. The store takes 64 MiB. But an entry
@@ -23,7 +23,7 @@ impl<E: Consensus> Manager<E> {
         command: D,
         write: impl FnOnce(D) -> F,
     ) -> io::Result<F::Output> {
-        let (command, len) = self.measure_own(command)?;
+        let (command, len) = self.encode_own(command).map(|(it, entry)| (it, entry.len()))?;
         let written = self.in_time(async move {
             let _admitted = self.admit(len).await;
             Ok(write(command).await)
@@ -53,11 +53,28 @@ impl<E> Manager<E> {
     /// # }
     /// ```
     pub fn check_own<D: Data>(&self, command: D) -> io::Result<D> {
-        self.measure_own(command).map(|(command, _)| command)
+        self.encode_own(command).map(|(command, _)| command)
     }
 
-    /// Also returns the length of the command's entry.
-    fn measure_own<D: Data>(&self, command: D) -> io::Result<(D, usize)> {
+    /// Returns `None` unless the log has room for a proposal. It counts for as long as the result exists. It is public for the
+    /// adapters.
+    #[doc(hidden)]
+    pub fn try_admit(&self, bytes: usize) -> Option<impl Send + Sync> {
+        self.replica.budget().admit(bytes)
+    }
+
+    /// Reads what [`Manager::encode_own`] has returned, on any node. It is public for the adapters.
+    #[doc(hidden)]
+    pub fn decode_own<D: Data>(&self, entry: &[u8]) -> io::Result<D> {
+        match Entry::<(), (), D>::read(0, entry, TypeCheck::of(self.replica.store()))?.payload {
+            Payload::Normal(command) => Ok(command),
+            _ => Err(io::Error::new(io::ErrorKind::InvalidData, "the entry has no command")),
+        }
+    }
+
+    /// Like [`Manager::check_own`], but also returns the command's entry. It is public for the adapters.
+    #[doc(hidden)]
+    pub fn encode_own<D: Data>(&self, command: D) -> io::Result<(D, SecretBytes)> {
         let refused = |why: Box<dyn std::error::Error + Send + Sync>| {
             io::Error::new(io::ErrorKind::InvalidInput, why)
         };
@@ -74,10 +91,10 @@ impl<E> Manager<E> {
                 FormatError::TooLarge { what: ValueKind::Command, len, max: TOO_LARGE - 1 }.into(),
             )),
             // With an untagged enum, a command can come back as another variant.
-            (Payload::Normal(command), Payload::Normal(read), len)
+            (Payload::Normal(command), Payload::Normal(read), _)
                 if keys_of(&command).or(keys_of(&read)).is_none() =>
             {
-                Ok((command, len))
+                Ok((command, bytes))
             }
             _ => Err(refused(
                 "the command controls the cluster's keys: use `change_keys` or `propose`".into(),

@@ -1,0 +1,138 @@
+//! Asking other managers, and reading after the leader has answered.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use nodeseal_raft::manager::{Consensus, ManagerError};
+use openraft::RaftMetrics;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::storage::RaftStateMachine;
+use openraft::type_config::TypeConfigExt;
+
+use super::{ClusterTypes, Forward, Manager};
+use crate::errand::{Answer, Courier, Errand, Member};
+
+/// The time between two attempts.
+pub(super) const PAUSE: Duration = Duration::from_millis(50);
+/// The time after which another node may lead, although this one still says that it works on an errand.
+const ATTEMPT: Duration = Duration::from_secs(10);
+
+impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
+    /// Waits until this node has applied everything that was acknowledged before the call, so that a read of its state is
+    /// linearizable. It works on any node, and waits out an election.
+    ///
+    /// Unlike [`Manager::sync`], it writes no entry. But under a leader of version 0.2, or on a hand-written network, it calls `sync`.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`ManagerError::Failed`] if this node has stopped, and with [`ManagerError::OutcomeUnknown`] at the
+    /// [deadline](Manager::with_deadline), as without a majority. Either way, do not serve the read.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal_openraft10::*;
+    /// # async fn get<C, F, S>(manager: Manager<C, F, S>, read: fn() -> String) -> Result<String, ManagerError>
+    /// # where C: ClusterTypes, F: Forward<C>, S: openraft::storage::RaftStateMachine<C> {
+    /// manager.barrier().await?;
+    /// Ok(read()) // from your own state
+    /// # }
+    /// ```
+    pub async fn barrier(&self) -> Result<(), ManagerError> {
+        let barrier = async {
+            match self.catch_up().await {
+                Err(error) if error.kind() == io::ErrorKind::Unsupported => self.sync().await,
+                caught_up => Ok(caught_up.map(drop)?),
+            }
+        };
+        self.shared.in_time(Box::pin(barrier)).await
+    }
+
+    /// Like [`Manager::barrier`], without a deadline or a fallback. Returns the index that it has applied.
+    pub(super) async fn catch_up(&self) -> io::Result<u64> {
+        match self.on_leader(&Errand::ReadIndex, || self.leader().into_iter().collect()).await? {
+            Answer::Index(index) => self.shared.engine().applied(index).await.map(|()| index),
+            other => Err(other.into_error()),
+        }
+    }
+
+    /// Repeats an errand on this node and on the `candidates`, until a leader answers it.
+    pub(super) async fn on_leader(
+        &self,
+        errand: &Errand<C::NodeId>,
+        candidates: impl Fn() -> Vec<Member<C>>,
+    ) -> io::Result<Answer> {
+        loop {
+            let mut answer =
+                C::timeout(ATTEMPT, self.as_leader(errand)).await.unwrap_or(Ok(Answer::Later))?;
+            let leader = self.leader().map(|(id, _)| id);
+            for to in candidates() {
+                if !matches!(answer, Answer::Later) {
+                    break;
+                }
+                let may_lead = leader.as_ref() == Some(&to.0);
+                answer = match C::timeout(ATTEMPT, self.ask(to, errand)).await {
+                    Ok(Ok(answer)) => answer,
+                    Ok(Err(error)) if may_lead && error.kind() == io::ErrorKind::Unsupported => {
+                        return Err(error);
+                    }
+                    _ => Answer::Later,
+                };
+            }
+            match answer {
+                Answer::Later => C::sleep(PAUSE).await,
+                answer => return Ok(answer),
+            }
+        }
+    }
+
+    /// Sends an errand that may arrive twice.
+    pub(super) async fn ask(
+        &self,
+        to: Member<C>,
+        errand: &Errand<C::NodeId>,
+    ) -> io::Result<Answer> {
+        self.carry(to, errand, &[], None).await
+    }
+
+    /// Sends an errand and what follows it, like [`Courier::carry`].
+    pub(super) async fn carry(
+        &self,
+        to: Member<C>,
+        errand: &Errand<C::NodeId>,
+        rest: &[u8],
+        is_sent: Option<&AtomicBool>,
+    ) -> io::Result<Answer> {
+        let head = postcard::to_stdvec(errand).map_err(io::Error::other)?;
+        let answer = self.courier()?.carry(to, &[&head, rest], is_sent).await?;
+        postcard::from_bytes(&answer).map_err(io::Error::other)
+    }
+
+    pub(super) fn courier(&self) -> io::Result<&Arc<dyn Courier<C>>> {
+        let why = "this call needs the adapter's `Network`, but the node runs on another network";
+        self.errands.courier.as_ref().ok_or_else(|| io::Error::new(io::ErrorKind::Unsupported, why))
+    }
+
+    pub(super) fn metrics(&self) -> RaftMetrics<C> {
+        self.raft().metrics().borrow_watched().clone()
+    }
+
+    /// Returns the leader that this node knows, unless it leads itself.
+    pub(super) fn leader(&self) -> Option<Member<C>> {
+        let watched = self.raft().metrics();
+        let now = watched.borrow_watched();
+        let leader = now.current_leader.as_ref().filter(|id| **id != now.id)?;
+        Some((leader.clone(), now.membership_config.membership().get_node(leader)?.clone()))
+    }
+
+    /// Returns the other members, the leader first.
+    pub(super) fn others(&self) -> Vec<Member<C>> {
+        let now = self.metrics();
+        let others = now.membership_config.nodes().filter(|(id, _)| **id != now.id);
+        let mut others = Vec::from_iter(others.map(|(id, node)| (id.clone(), node.clone())));
+        others.sort_by_key(|(id, _)| Some(id) != now.current_leader.as_ref());
+        others
+    }
+}

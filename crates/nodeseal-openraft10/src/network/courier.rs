@@ -1,0 +1,106 @@
+//! Carrying errands, on links that are kept for the next one.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use futures_util::future::BoxFuture;
+use nodeseal_raft::standing::Standing;
+
+use super::link::Link;
+use super::message::{Call, Reply, unexpected};
+use super::transport::Transport;
+use crate::Types;
+use crate::errand::{Courier, Member};
+
+/// The most links that are kept. Beyond that, the oldest is dropped.
+const IDLE: usize = 64;
+
+/// Without it, each write on a follower would make a connection.
+pub(super) struct Pool<C: Types, T: Transport<C>> {
+    transport: Arc<T>,
+    standing: Standing,
+    idle: Mutex<Vec<Link<C, T>>>,
+}
+
+impl<C: Types, T: Transport<C>> Pool<C, T> {
+    pub(super) const fn new(transport: Arc<T>, standing: Standing) -> Self {
+        Self { transport, standing, idle: Mutex::new(Vec::new()) }
+    }
+
+    fn idle(&self) -> MutexGuard<'_, Vec<Link<C, T>>> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn take(&self, to: Member<C>) -> Link<C, T> {
+        let mut idle = self.idle();
+        let found = idle.iter().rposition(|link| link.leads_to(&to)).map(|at| idle.remove(at));
+        found.unwrap_or_else(|| Link::new(Arc::clone(&self.transport), to, self.standing.clone()))
+    }
+
+    fn put(&self, link: Link<C, T>) {
+        let mut idle = self.idle();
+        idle.push(link);
+        if idle.len() > IDLE {
+            idle.remove(0);
+        }
+    }
+}
+
+impl<C: Types, T: Transport<C>> Courier<C> for Pool<C, T> {
+    fn probe(&self, to: Member<C>) -> BoxFuture<'_, io::Result<bool>> {
+        Box::pin(async move {
+            let mut link = self.take(to);
+            let stamps = match ask(&mut link, Call::Probe, &[]).await {
+                Ok(Reply::Probed { stamps }) => stamps,
+                Err(error) if error.kind() == io::ErrorKind::Unsupported => false,
+                reply => return Err(reply.err().unwrap_or_else(unexpected)),
+            };
+            self.put(link);
+            Ok(stamps)
+        })
+    }
+
+    fn carry<'a>(
+        &'a self,
+        to: Member<C>,
+        errand: &'a [&'a [u8]],
+        is_sent: Option<&'a AtomicBool>,
+    ) -> BoxFuture<'a, io::Result<Vec<u8>>> {
+        Box::pin(async move {
+            let (mut link, mut ticket) = (self.take(to), None);
+            if let Some(is_sent) = is_sent {
+                let Reply::Ticket(given) = ask(&mut link, Call::Prepare, &[]).await? else {
+                    return Err(unexpected());
+                };
+                ticket = Some(given);
+                is_sent.store(true, SeqCst);
+            }
+            let Reply::Errand(answer) = ask(&mut link, Call::Errand { ticket }, errand).await?
+            else {
+                return Err(unexpected());
+            };
+            self.put(link);
+            Ok(answer)
+        })
+    }
+}
+
+/// Like [`Link::ask`], with the kinds of error that [`Courier`] names.
+async fn ask<C: Types, T: Transport<C>>(
+    link: &mut Link<C, T>,
+    call: Call<C::NodeId>,
+    tail: &[&[u8]],
+) -> io::Result<Reply<C::NodeId>> {
+    let reply = link.send(call, tail).await;
+    match reply.map_err(|error| io::Error::new(io::ErrorKind::NotConnected, error))? {
+        reply if reply.is_too_new() => {
+            let why = format!(
+                "node {} runs an earlier release of nodeseal: finish the upgrade",
+                link.to()
+            );
+            Err(io::Error::new(io::ErrorKind::Unsupported, why))
+        }
+        reply => reply.unless_failed(),
+    }
+}
