@@ -84,13 +84,20 @@ pub async fn check(end: &Contents) {
     }
 }
 
+/// Restores the latest backup on a new machine, and starts it. The story does not check that backup again.
+pub async fn restore_latest(id: Id) {
+    let backup = BACKUPS.lock().pop().expect("the script has taken a backup");
+    restore(id, backup.unlock()).await;
+}
+
 async fn restore(id: Id, backup: VerifiedBackup) {
     let key = safe::new_key();
     cluster::add(id);
     let (dir, storage) = (life::describe(id), cluster::storage(id));
     let restore = move || {
         let database = |keyring: &_| Database::open(id, keyring, storage.clone()) as _;
-        if let Err(error) = node::restore(backup, &key, id, &dir, &database) {
+        let node = (cluster::raft_id(id), &*cluster::address(id));
+        if let Err(error) = node::restore(backup, &key, node, &dir, &database) {
             fail!(Backups, "the restore fails: {error}");
         }
     };

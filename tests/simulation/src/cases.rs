@@ -2,10 +2,13 @@
 
 mod breaks;
 mod health;
+mod identity;
 mod leadership;
+mod members;
 mod script;
 mod shortages;
 mod snapshots;
+mod submits;
 mod transfers;
 
 use node::Task;
@@ -25,6 +28,9 @@ pub fn all() -> impl Iterator<Item = Case> {
         snapshots::cases(),
         transfers::cases(),
         health::cases(),
+        identity::cases(),
+        members::cases(),
+        submits::cases(),
         breaks::cases(),
     ];
     groups.into_iter().flatten()

@@ -13,6 +13,8 @@ use crate::settings::{Break, is_broken, settings};
 /// The clients share the rows below this one. Scripts use the others.
 pub const ROWS: u8 = 12;
 const TIMEOUT: Duration = secs(3);
+/// The deadline of a client's `submit`.
+const DEADLINE: Duration = secs(2);
 /// The padding of each write of a flood.
 const FLOOD_PADDING: usize = 100_000;
 
@@ -76,6 +78,10 @@ async fn client() {
         let most = if is_burst { 600_000 } else { choose(&[10, 10, 500, settings().padding]) };
         let is_served = match cluster::running(server) {
             Some(node) if one_in(3) => read(&node, any_row()).await,
+            Some(node) if one_in(2) => {
+                let written = submit(&node, new_put(any_row(), below(most)), DEADLINE).await;
+                matches!(written, Some(Written::At(_)))
+            }
             Some(node) => write(&node, new_put(any_row(), below(most)), TIMEOUT).await,
             None => false,
         };
@@ -96,12 +102,14 @@ fn another_server() -> Id {
 /// Returns `true` if the node has served the read.
 pub async fn read(node: &Running, row: u8) -> bool {
     let least = history::known_len(row);
-    let (linearizable, database) = (node.manager.ensure_linearizable(), node.database.clone());
+    let linearizable =
+        if one_in(3) { node.manager.ensure_linearizable() } else { node.manager.barrier() };
+    let database = node.database.clone();
     let read = async move {
         (is_broken(Break::ReadsAreLocal) || linearizable.await).then(|| database.read(row))
     };
     let Some(Some(ids)) = node.process.run(TIMEOUT, Box::pin(read)).await else { return false };
-    count("reads");
+    count(if node.leads() { "reads" } else { "reads on followers" });
     history::read(node.id, row, least, ids);
     true
 }
@@ -110,21 +118,43 @@ pub async fn read(node: &Running, row: u8) -> bool {
 pub async fn write(node: &Running, put: Put, limit: Duration) -> bool {
     let (id, row) = (put.id, put.row);
     let again = is_broken(Break::ClientRepeatsWrites).then(|| put.clone());
-    match node.ask(limit, |it| it.write(put)).await {
+    let written = node.ask(limit, |it| it.write(put)).await;
+    tell_oracle(node, id, row, written.as_ref());
+    if let (None | Some(Written::Unknown(_)), Some(put), Some(leader)) =
+        (&written, again, cluster::leader())
+    {
+        leader.ask(limit, |it| it.write(put)).await;
+    }
+    matches!(written, Some(Written::At(_)))
+}
+
+/// Writes on any node. Returns `None` if the process has ended, or is frozen.
+pub async fn submit(node: &Running, put: Put, deadline: Duration) -> Option<Written> {
+    let (id, row) = (put.id, put.row);
+    let written = node.ask(deadline + secs(1), |it| it.submit(put, deadline)).await;
+    tell_oracle(node, id, row, written.as_ref());
+    if !node.leads() && matches!(written, Some(Written::At(_))) {
+        count("writes on followers");
+    }
+    written
+}
+
+fn tell_oracle(node: &Running, id: u64, row: u8, written: Option<&Written>) {
+    match written {
         Some(Written::At(place)) => {
             count("acknowledged writes");
-            history::acknowledged(id, row, place);
+            history::acknowledged(id, row, *place);
             progress::acknowledged();
-            return true;
+        }
+        Some(Written::WithoutReply) => {
+            count("writes without a reply");
+            history::written_without_reply(id);
         }
         Some(Written::Refused) => history::refused(id),
+        _ if is_broken(Break::SilenceMeansRefusal) => history::refused(id),
         unknown => {
             trace!("write {id} on m{}: {unknown:?}", node.id);
             count("writes with an unknown outcome");
-            if let (Some(put), Some(leader)) = (again, cluster::leader()) {
-                leader.ask(limit, |it| it.write(put)).await;
-            }
         }
     }
-    false
 }

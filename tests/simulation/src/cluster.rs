@@ -17,12 +17,22 @@ use crate::services::Counter;
 
 /// The first id of the nodes that are restored from backups. Each is a cluster of its own.
 pub const FIRST_RESTORED: Id = 100;
+/// A machine of the second cluster has this id, plus its raft id.
+pub const STRANGERS: Id = 200;
+/// A machine whose directory was emptied has this id, plus its old raft id.
+pub const EMPTIED: Id = 300;
 
 static NODES: Global<BTreeMap<Id, Node>> = Global::new();
 
 /// A machine, with all that outlasts a process on it.
 pub struct Node {
     pub role: Role,
+    /// Where it listens. A machine that is lost has no address, and never starts again.
+    pub address: Option<String>,
+    /// The cluster may still have its old address.
+    pub is_moving: bool,
+    /// The texts of all its alerts.
+    pub alerts: Vec<String>,
     pub disk: Disk,
     pub storage: Storage,
     pub anchor: Arc<Counter>,
@@ -38,7 +48,7 @@ pub struct Node {
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Role {
-    /// It is not yet a learner, or it was restored from a backup.
+    /// It is not yet a learner, or it is [apart](is_apart).
     Outside,
     /// It is a learner, and may be a voter already.
     Joining,
@@ -104,6 +114,9 @@ impl Running {
 pub fn add(id: Id) {
     let node = Node {
         role: Role::Outside,
+        address: Some(format!("m{id}:7000")),
+        is_moving: false,
+        alerts: Vec::new(),
         disk: Disk::new(id),
         storage: Storage::default(),
         anchor: Arc::default(),
@@ -142,12 +155,30 @@ pub async fn started(id: Id) -> Running {
     poll(|| running(id)).await
 }
 
-pub fn is_restored(id: Id) -> bool {
+/// Returns `true` for a machine that has never been a part of the first cluster.
+pub fn is_apart(id: Id) -> bool {
     id >= FIRST_RESTORED
 }
 
+pub fn raft_id(id: Id) -> Id {
+    if id > STRANGERS { id % 100 } else { id }
+}
+
+pub fn address(id: Id) -> String {
+    with_node(id, |node| node.address.clone()).expect("the machine is not lost")
+}
+
+pub fn at(address: &str) -> Option<Id> {
+    NODES
+        .lock()
+        .iter()
+        .find(|(_, node)| node.address.as_deref() == Some(address))
+        .map(|(id, _)| *id)
+}
+
+/// Returns the machines that the first cluster has or had.
 pub fn all() -> Vec<Id> {
-    NODES.lock().keys().copied().collect()
+    NODES.lock().keys().copied().filter(|id| !is_apart(*id)).collect()
 }
 
 pub fn with_roles(roles: &[Role]) -> Vec<Id> {

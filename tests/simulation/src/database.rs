@@ -12,7 +12,7 @@ use node::{Id, Put, Save};
 use nodeseal::Keyring;
 use nodeseal::keyring::RowKeys;
 
-use crate::cluster::is_restored;
+use crate::cluster::is_apart;
 use crate::life::End;
 use crate::oracle::history;
 use crate::report::count;
@@ -140,7 +140,7 @@ impl node::Database for Database {
         let (mut version, mut places) = (self.storage.visible(), Vec::new());
         for (index, put) in puts {
             let mut ids = self.ids_in(&version, put.row)?;
-            if !is_restored(self.id) {
+            if !is_apart(self.id) {
                 history::applied(self.id, put.id, index, ids.len());
             }
             places.push(ids.len());

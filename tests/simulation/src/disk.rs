@@ -240,9 +240,8 @@ impl Disk {
         let time = micros(200) + up_to(millis(3)) + self.state().faults.sync_delay;
         sleep(time / 2);
         self.before(Change::Bytes, "sync", path);
-        let is_skipped = is_broken(Break::DiskSkipsSyncs)
-            || is_broken(Break::LogIsNotSynced) && is_segment(path);
-        let result = if is_skipped { Ok(()) } else { self.change(path, sync) };
+        let result =
+            if is_broken(Break::DiskSkipsSyncs) { Ok(()) } else { self.change(path, sync) };
         sleep(time / 2);
         result
     }

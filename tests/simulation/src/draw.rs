@@ -11,10 +11,10 @@ use crate::disk::Change;
 use crate::event::{Chore, Event, Fault, Side, Step, Target};
 use crate::life::End;
 use crate::network::Blocks;
-use crate::operator::members::{self, Farewell};
+use crate::operator::members::{Change as Members, Farewell, Remade};
 use crate::operator::{Procedure, Sequel};
 use crate::runtime::millis;
-use crate::settings::{Durability, KIB, MIB, Settings};
+use crate::settings::{Durability, Founding, KIB, MIB, Settings};
 
 /// One kind of something, which draws its own details.
 type Draw<T> = fn(&mut Random) -> T;
@@ -54,11 +54,16 @@ const WORK: &[Draw<Event>] = &[
     |random| chore(random, Chore::RotateDek),
     |random| chore(random, Chore::Backup(Kind::WithMajority)),
     |random| chore(random, Chore::Backup(Kind::Alone)),
-    |_| Event::Members(members::Change::Join),
-    |_| Event::Members(members::Change::Join),
+    |_| Event::Members(Members::Join),
+    |random| Event::Members(random.choose(&[Members::Join, Members::JoinByHand])),
+    |random| Event::Members(Members::Move(target(random))),
     |random| {
-        let farewell = random.choose(&[Farewell::Evict, Farewell::Forget, Farewell::Ignore]);
-        Event::Members(members::Change::Remove(target(random), farewell))
+        let farewell = random.choose(&[Farewell::Evict, Farewell::Remove, Farewell::ByHand]);
+        Event::Members(Members::Remove(target(random), farewell))
+    },
+    |random| {
+        let remade = random.choose(&[Remade::ByHand, Remade::Invited, Remade::Founded]);
+        Event::Members(Members::Empty(target(random), remade))
     },
     |_| Event::Keys(Procedure::Rotate(Sequel::Confirm)),
     |random| {
@@ -85,6 +90,10 @@ pub fn schedule(seed: u64) -> (Settings, Vec<Step>) {
         let load = random.choose(LOADS)(random);
         insert(random, &mut steps, load);
     }
+    for _ in 0..if settings.has_strangers { 3 } else { 0 } {
+        let (on, lasts) = (target(random), duration(random));
+        insert(random, &mut steps, Event::Fault { on, fault: Fault::Swapped, lasts });
+    }
     if random.one_in(4) {
         let bytes = random.choose(&[128, 256]) * KIB;
         let lasts = time(random, &[5000, 40_000, 3_600_000]);
@@ -97,6 +106,8 @@ fn settings(random: &mut Random) -> Settings {
     use Durability::{InMemory, SeldomSynced, Synced};
     Settings {
         nodes: random.choose(&[3, 3, 4, 5]),
+        founding: random.choose(&[Founding::Invited, Founding::Invited, Founding::ByHand]),
+        has_strangers: random.one_in(6),
         encoding: random.choose(&[Encoding::Postcard, Encoding::Postcard, Encoding::Json]),
         durability: random.choose(&[InMemory, Synced, Synced, SeldomSynced]),
         segment: random.choose(&[None, Some(64 * KIB), Some(256 * KIB), Some(MIB)]),

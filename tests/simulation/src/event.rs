@@ -97,6 +97,8 @@ pub enum Fault {
     Shunned(Blocks),
     /// A partition between this node and all others but a random one.
     Bridged,
+    /// This node and one of the second cluster get each other's requests.
+    Swapped,
     DiskFull {
         room: u64,
     },
@@ -200,6 +202,7 @@ pub fn inflict(id: Id, fault: Fault, lasts: Duration) {
             let unreached = others.into_iter().filter(|other| *other != bridge).collect();
             part(vec![id], Some(unreached), Blocks::Everything);
         }
+        Fault::Swapped => _ = NETWORK.lock().swapped.insert(id, now() + lasts),
         Fault::DiskFull { room } => {
             disk.leave_room(room);
             mend_later(id, lasts, |faults| faults.space = Space::Plenty);

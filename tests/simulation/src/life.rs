@@ -7,14 +7,15 @@ use node::{Answer, Id};
 use nodeseal::fs::Loss;
 use nodeseal::keyring::{Location, Way};
 use nodeseal::store::{Accept, Options};
-use nodeseal::{Alert, Identity, Keyring, NodeDir, Protector};
+use nodeseal::{Alert, Identity, Keyring, NodeDir, Protector, UnlockKey};
+use nodeseal_openraft10::{Invitation, join};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-use crate::cluster::{self, Role, Running, Server, is_restored, with_node};
+use crate::cluster::{self, Role, Running, Server, is_apart, raft_id, with_node};
 use crate::database::Database;
 use crate::network;
 use crate::operator::safe::SAFE;
-use crate::oracle::stops;
+use crate::oracle::{apart, stops};
 use crate::process::Process;
 use crate::report::count;
 use crate::runtime::{FOREVER, below, millis, now, pause, secs, spawn, until};
@@ -61,7 +62,7 @@ pub fn bring_back(id: Id) {
 }
 
 pub fn identity(id: Id) -> Identity {
-    Identity::new("prod", &format!("m{id}")).expect("the names are valid")
+    Identity::new("prod", &format!("m{}", raft_id(id))).expect("the names are valid")
 }
 
 pub fn path(id: Id) -> String {
@@ -94,29 +95,48 @@ fn log_options(accepts_loss: bool) -> Options<'static> {
 }
 
 fn has_provider(id: Id) -> bool {
-    settings().has_provider && !is_restored(id)
+    settings().has_provider && !is_apart(id)
 }
 
 fn on_alert(id: Id, alert: &Alert) {
     trace!("m{id} alerts: {alert}");
+    with_node(id, |node| node.alerts.push(alert.to_string()));
     match alert {
         Alert::Stopped(why) => send(id, Order::Failed(why.to_string())),
         Alert::Exposed { .. } | Alert::DiskSlow | Alert::Shortage(_) => {}
+        Alert::RequestRefused(_) => apart::refused(id, alert),
         _ => stops::complaint(&cluster::disk(id), "alert", alert),
     }
 }
 
-/// Sets up a new machine, and starts it.
-pub async fn create(id: Id, protector: Protector) {
-    cluster::add(id);
+/// How a node is created.
+pub enum Origin {
+    /// `found`, with the address that the cluster records.
+    Found(Arc<UnlockKey>, String),
+    Join(Invitation),
+    /// `NodeDir::create`.
+    ByHand(Protector),
+}
+
+/// Creates a node on a machine that was just [added](cluster::add), and starts it.
+pub async fn create(id: Id, origin: Origin) {
     let dir = describe(id);
     let create = move || {
         let attachment = settings().has_attachment.then_some((ATTACHMENT, &b"tls"[..]));
-        let store = dir.create(protector, attachment.as_slice()).expect("the disk is healthy");
+        let attachments = attachment.as_slice();
+        let store = match origin {
+            Origin::Found(key, at) => node::found(&dir, (raft_id(id), &at), &key, attachments),
+            Origin::Join(invitation) => join(&dir, invitation, attachments),
+            Origin::ByHand(protector) => {
+                let store = dir.create(protector, attachments).expect("the disk is healthy");
+                if has_provider(id) {
+                    dir.enroll(store.keyring(), PROVIDER).expect("the provider is healthy");
+                }
+                Ok(store)
+            }
+        };
+        let store = store.unwrap_or_else(|error| fail!(Starts, "m{id} is not created: {error}"));
         settings().encoding.record(&store).expect("the disk is healthy");
-        if has_provider(id) {
-            dir.enroll(store.keyring(), PROVIDER).expect("the provider is healthy");
-        }
     };
     install(id, create).await;
 }
@@ -130,7 +150,7 @@ pub async fn install(id: Id, job: impl FnOnce() + Send + 'static) {
 }
 
 async fn supervise(id: Id) {
-    while with_node(id, |node| node.role != Role::Removed) {
+    while with_node(id, |node| node.role != Role::Removed && node.address.is_some()) {
         let process = Process::start().await;
         let (sender, mut orders) = unbounded_channel();
         with_node(id, |node| (node.orders, node.server) = (Some(sender), Server::Closed));
@@ -235,7 +255,7 @@ async fn start(id: Id, process: &'static Process) -> Result<Started, String> {
     let database = Database::open(id, &keyring, cluster::storage(id));
     let call: node::Call = Box::new(move |to, request| Box::pin(network::call(id, to, request)));
     let every = settings().snapshot_every;
-    let open = node::open(id, every, call, dir.clone(), keyring, database.clone());
+    let open = node::open(raft_id(id), every, call, dir.clone(), keyring, database.clone());
     let opened = process.run(PATIENCE, open).await.ok_or("open_with does not return")?;
     let manager = opened.map_err(|error| format!("open_with: {error}"))?;
     let node = Running { id, process, manager, dir, database, disk: cluster::disk(id) };
@@ -254,10 +274,11 @@ fn listen(id: Id, process: &'static Process, answer: Answer) {
 
 /// Unlocks in one of the ways that must work at this moment.
 async fn unlock(id: Id, process: &Process, dir: &NodeDir) -> Result<Keyring, String> {
-    let recovery = SAFE.lock().recovery_way().filter(|_| !is_restored(id));
+    let recovery = SAFE.lock().recovery_way().filter(|_| !is_apart(id));
     let (name, ways): (_, Vec<Option<Way>>) = match (recovery, below(4)) {
         (Some(way), 0) => ("the recovery key", vec![Some(way)]),
         (_, 1 | 2) if has_provider(id) => ("the provider", vec![None]),
+        _ if is_apart(id) => ("any key", SAFE.lock().all_ways().map(Some).collect()),
         _ => ("the kept keys", SAFE.lock().kept_ways().map(Some).collect()),
     };
     let mut result = Err("there is no key".to_owned());

@@ -21,6 +21,7 @@ mod search;
 mod services;
 mod settings;
 mod story;
+mod strangers;
 
 use std::process::ExitCode;
 

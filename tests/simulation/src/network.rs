@@ -10,13 +10,16 @@ use nodeseal_openraft10::MAX_REQUEST;
 use tokio::sync::oneshot;
 
 use crate::cluster::{self, Server};
-use crate::oracle::progress;
+use crate::oracle::{apart, progress};
 use crate::report::count;
 use crate::runtime::{
     Global, below, choose, micros, millis, now, one_in, pause, secs, spawn, up_to, within,
 };
 use crate::settings::{Break, KIB, is_broken, settings};
+use crate::strangers;
 
+/// An address at which each machine reaches itself.
+pub const LOCAL: &str = "0.0.0.0:7000";
 /// The least limit on a request's body with which a cluster must work.
 pub const LEAST_BODY_LIMIT: u64 = 128 * KIB;
 /// The error of a request that exceeds the limit.
@@ -34,6 +37,8 @@ pub static NETWORK: Global<Network> = Global::new();
 pub struct Network {
     pub partitions: Vec<Partition>,
     pub mishaps: Mishaps,
+    /// Until then, this node and one of the second cluster get each other's requests.
+    pub swapped: BTreeMap<Id, Duration>,
     pub body_limit: Option<u64>,
     /// The links of the nodes that have a bad one.
     pub slow_links: BTreeMap<Id, SlowLink>,
@@ -125,6 +130,8 @@ impl Network {
     pub fn connects(&self, one: Id, other: Id) -> bool {
         self.mishaps.until <= now()
             && !self.garbles
+            && self.receiver(one) == one
+            && self.receiver(other) == other
             && self.body_limit.is_none_or(|limit| limit >= LEAST_BODY_LIMIT)
             && self.slow_link(one, other).is_none()
             && !self.blocks(one, other, Message::Request)
@@ -134,9 +141,18 @@ impl Network {
     /// Ends all faults. A limit on bodies that the cluster must work with is none.
     pub fn heal(&mut self) {
         self.partitions.clear();
+        self.swapped.clear();
         self.slow_links.clear();
         (self.mishaps, self.garbles) = (Mishaps::default(), false);
         self.body_limit.take_if(|limit| *limit < LEAST_BODY_LIMIT);
+    }
+
+    /// Returns the machine that gets the requests for `to`.
+    fn receiver(&self, to: Id) -> Id {
+        let swapped = self.swapped.iter().filter(|(_, until)| **until > now());
+        let pairs =
+            swapped.flat_map(|(&id, _)| [(id, strangers::twin(id)), (strangers::twin(id), id)]);
+        pairs.into_iter().find(|(meant, _)| *meant == to).map_or(to, |(_, other)| other)
     }
 
     fn blocks(&self, from: Id, to: Id, message: Message) -> bool {
@@ -149,7 +165,18 @@ impl Network {
 }
 
 /// The nodes' `Transport::call`.
-pub async fn call(from: Id, to: Id, mut request: Vec<u8>) -> io::Result<Vec<u8>> {
+pub async fn call(from: Id, address: String, request: Vec<u8>) -> io::Result<Vec<u8>> {
+    let meant = if address == LOCAL { Some(from) } else { cluster::at(&address) };
+    let Some(meant) = meant else { return lose().await };
+    let to = NETWORK.lock().receiver(meant);
+    let reply = carry(from, to, request).await?;
+    if to != meant {
+        apart::misdelivered(from, to, &reply);
+    }
+    Ok(reply)
+}
+
+async fn carry(from: Id, to: Id, mut request: Vec<u8>) -> io::Result<Vec<u8>> {
     let len = request.len() as u64;
     ensure!(request.len() <= MAX_REQUEST, RequestSize, "m{from} sends {len} bytes");
     *NETWORK.lock().sent_to.entry(to).or_default() += len;
@@ -223,6 +250,7 @@ async fn maybe_delay() {
 
 /// The caller of a lost call gets an error, or nothing at all.
 async fn lose<T>() -> io::Result<T> {
+    pause(millis(1)).await;
     if one_in(2) { pending().await } else { Err(io::ErrorKind::ConnectionReset.into()) }
 }
 

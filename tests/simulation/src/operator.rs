@@ -8,8 +8,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use node::Id;
-use nodeseal::cluster::{KeyIntent, KeyRefusal, Refusal, Request};
-use nodeseal::id::NodeId;
+use nodeseal::cluster::{KeyIntent, KeyRefusal};
 use nodeseal::{RecoveryKey, UnlockKey};
 use nodeseal_openraft10::ManagerError;
 
@@ -28,10 +27,8 @@ pub enum Procedure {
     },
     EnrollRecovery,
     DropRecovery,
-    /// Declares a removed node's keys leaked.
+    /// Removes a node, or what is left of it, and declares its keys leaked.
     Evict(Id),
-    /// Takes a removed node off the cluster's list, without a leak.
-    Forget(Id),
 }
 
 /// What follows the first step of a rotation.
@@ -100,7 +97,7 @@ async fn perform(procedure: Procedure) {
     match procedure {
         Procedure::Rotate(sequel) => rotate(sequel).await,
         Procedure::Leak { drops_recovery_at_once } => {
-            leak(&KeyIntent::leak).await;
+            leak(|key| async move { must_change(&|| KeyIntent::leak(&key)).await }).await;
             if drops_recovery_at_once && has_recovery_key {
                 drop_recovery().await;
             }
@@ -108,18 +105,13 @@ async fn perform(procedure: Procedure) {
         Procedure::EnrollRecovery if !has_recovery_key => enroll_recovery().await,
         Procedure::DropRecovery if has_recovery_key => drop_recovery().await,
         Procedure::EnrollRecovery | Procedure::DropRecovery => {}
-        Procedure::Evict(id) => evict(&name(id)).await,
-        Procedure::Forget(id) => forget(id).await,
+        Procedure::Evict(id) => evict(id).await,
     }
 }
 
 fn any_member() -> Option<Running> {
     let favorite = DESK.lock().favorite;
     cluster::running(favorite.unwrap_or_else(|| choose(&cluster::members())))
-}
-
-fn name(id: Id) -> NodeId {
-    NodeId::new(&format!("m{id}")).expect("the name is valid")
 }
 
 type MakeIntent<'a> = &'a (dyn Fn() -> KeyIntent + Sync);
@@ -141,12 +133,8 @@ async fn try_change(make: MakeIntent<'_>) -> Result<(), KeyRefusal> {
                     if let KeyRefusal::KeyInUse = refusal {
                         break;
                     }
-                    let is_timing = matches!(
-                        refusal,
-                        KeyRefusal::Lagging(_)
-                            | KeyRefusal::Unfinished
-                            | KeyRefusal::Cluster(Refusal::NotFound { .. })
-                    );
+                    let is_timing =
+                        matches!(refusal, KeyRefusal::Lagging(_) | KeyRefusal::Unfinished);
                     ensure!(is_timing, Procedures, "{first:?} is refused: {refusal:?}");
                     return Err(refusal);
                 }
@@ -206,17 +194,14 @@ async fn confirm() {
     }
 }
 
-async fn leak(intent: &(dyn Fn(&UnlockKey) -> KeyIntent + Sync)) {
+/// Keeps the safe up to date around a call that declares a leak under a new key.
+async fn leak<F: Future<Output = ()>>(declare: impl FnOnce(Arc<UnlockKey>) -> F) {
     let copy_row = |id| Some((id, cluster::storage(id).first_row()?));
     let rows = Vec::from_iter(cluster::all().into_iter().filter_map(copy_row));
     let key = new_key();
     SAFE.lock().recovers_all = None;
-    match change(&|| intent(&key)).await {
-        Ok(()) => count("leaks"),
-        // The node to evict was evicted before, or has never reported.
-        Err(KeyRefusal::Cluster(Refusal::NotFound { .. })) => return,
-        Err(refusal) => fail!(Procedures, "{:?} is refused: {refusal:?}", intent(&key)),
-    }
+    declare(key.clone()).await;
+    count("leaks");
     let safe = &mut *SAFE.lock();
     safe.replace_current(key);
     safe.retired.extend(safe.pending.take().map(Key::Unlock));
@@ -224,21 +209,9 @@ async fn leak(intent: &(dyn Fn(&UnlockKey) -> KeyIntent + Sync)) {
     safe.leaked_rows.extend(rows);
 }
 
-async fn evict(name: &NodeId) {
+async fn evict(id: Id) {
+    leak(|key| members::call_remove(id, Some(key))).await;
     count("evictions");
-    leak(&|key| KeyIntent::evict(name, Some(key), &[]).expect("there is a new key")).await;
-}
-
-async fn forget(id: Id) {
-    loop {
-        if let Some(node) = any_member()
-            && let Some(Ok(()) | Err(ManagerError::Refused(_))) =
-                node.ask(secs(8), |it| it.propose(Request::remove_node(name(id)))).await
-        {
-            return;
-        }
-        pause(millis(500)).await;
-    }
 }
 
 async fn enroll_recovery() {

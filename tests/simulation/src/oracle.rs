@@ -1,5 +1,6 @@
 //! The rules that every run must keep. `README.md` has them in a table.
 
+pub mod apart;
 pub mod bound;
 pub mod history;
 pub mod keys;
@@ -10,7 +11,7 @@ pub mod stops;
 pub enum Rule {
     /// All nodes apply each write once, at the same index and the same place in its row.
     SameOrder,
-    /// An acknowledged write is in the final state, and one that got `ForwardToLeader` is not.
+    /// An acknowledged write is in the final state, and one that was refused is not.
     Durable,
     /// A read has all that was acknowledged or read before it began, and only what the end has.
     Linearizable,
@@ -34,6 +35,8 @@ pub enum Rule {
     Procedures,
     /// Once no action is pending, the current keys open each node, and no old key or row opens.
     Keys,
+    /// No node takes a request of another cluster, or its old place with an empty directory. No member is refused.
+    Apart,
     /// A backup restores what it must hold, and no retired key opens it.
     Backups,
     /// No request is longer than `MAX_REQUEST`.

@@ -14,6 +14,9 @@ pub const MIB: u64 = 1 << 20;
 pub struct Settings {
     /// The number of founding nodes.
     pub nodes: u64,
+    pub founding: Founding,
+    /// A second cluster runs. In a case without clients, the script starts it.
+    pub has_strangers: bool,
     pub encoding: Encoding,
     pub durability: Durability,
     /// The size of the log's segments, in place of the default.
@@ -42,6 +45,16 @@ pub struct Settings {
     pub broken: Option<Break>,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Founding {
+    /// One node is made with `found`, and adds the others.
+    Invited,
+    /// Like that, but the founder records an address that only it reaches.
+    AtLocalAddress,
+    /// All are made with the unlock key, and one calls `initialize`.
+    ByHand,
+}
+
 /// What is left of the application's database after its process.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Durability {
@@ -55,7 +68,8 @@ pub enum Durability {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Break {
     DiskSkipsSyncs,
-    LogIsNotSynced,
+    /// A client takes a write without an answer for a refused one.
+    SilenceMeansRefusal,
     /// Requests are lost after the founding, although the oracle takes all nodes for connected.
     NetworkIsSilent,
     ReadsAreLocal,
@@ -70,6 +84,8 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             nodes: 3,
+            founding: Founding::Invited,
+            has_strangers: false,
             encoding: Encoding::Postcard,
             durability: Durability::Synced,
             segment: None,

@@ -1,23 +1,25 @@
 //! The course of every run: found a cluster, play a script, end all faults, and check the result.
 
 use std::mem;
+use std::sync::Arc;
 use std::time::Duration;
 
 use node::{Id, MemberChange, Task};
-use nodeseal::Protector;
 use nodeseal::fs::Loss;
+use nodeseal::{Protector, UnlockKey};
 
 use crate::cluster::{self, Role, Running};
 use crate::database::Contents;
-use crate::life::{self, End};
-use crate::network::NETWORK;
+use crate::life::{self, End, Origin};
+use crate::network::{LOCAL, NETWORK};
+use crate::operator::members;
 use crate::operator::safe::{self, SAFE};
 use crate::oracle::bound::{self, Members};
 use crate::oracle::{history, progress};
 use crate::report::{self, Trace, measure};
 use crate::runtime::{self, Global, millis, now, pause, poll, secs, spawn, until, within};
-use crate::settings::{self, Break, Settings, is_broken, settings};
-use crate::{backups, clients, operator};
+use crate::settings::{self, Break, Founding, Settings, is_broken, settings};
+use crate::{backups, clients, operator, strangers};
 
 /// The time in which a call, or the healing, must end.
 pub const PATIENCE: Duration = secs(600);
@@ -44,7 +46,7 @@ pub fn run(seed: u64, trace: Trace, settings: Settings, script: Task<()>) -> ! {
 }
 
 async fn tell(script: Task<()>) {
-    ensure!(within(secs(60), found()).await.is_some(), Starts, "the cluster does not form");
+    ensure!(within(secs(120), found()).await.is_some(), Starts, "the cluster does not form");
     operator::start();
     clients::start();
     if settings().clients > 0 {
@@ -69,16 +71,43 @@ async fn tell(script: Task<()>) {
 async fn found() {
     let key = safe::new_key();
     SAFE.lock().current = Some(key.clone());
+    match settings().founding {
+        Founding::Invited => found_at(key, None).await,
+        Founding::AtLocalAddress => found_at(key, Some(LOCAL)).await,
+        Founding::ByHand => found_by_hand(&key).await,
+    }
+    if settings().has_strangers && settings().clients > 0 {
+        strangers::found().await;
+    }
+}
+
+async fn found_at(key: Arc<UnlockKey>, address: Option<&str>) {
+    cluster::add(1);
+    life::create(1, Origin::Found(key, address.map_or(cluster::address(1), str::to_owned))).await;
+    cluster::set_role(1, Role::Voter);
+    poll(|| cluster::leader()?.manager.lock_record()).await;
+    for _ in 1..settings().nodes {
+        members::join().await;
+    }
+}
+
+async fn found_by_hand(key: &UnlockKey) {
     let ids = Vec::from_iter(1..=settings().nodes);
     for &id in &ids {
-        life::create(id, Protector::unlock_key(&key)).await;
+        cluster::add(id);
+        life::create(id, Origin::ByHand(Protector::unlock_key(key))).await;
         cluster::set_role(id, Role::Voter);
     }
     until(|| ids.iter().all(|id| cluster::running(*id).is_some())).await;
-    let first = cluster::started(ids[0]).await;
-    let result = first.ask(secs(9), |it| it.change_members(MemberChange::Initialize(ids))).await;
+    let all = MemberChange::Initialize(ids.iter().map(|&id| (id, cluster::address(id))).collect());
+    let result = cluster::started(1).await.ask(secs(9), |it| it.change_members(all)).await;
     ensure!(result == Some(Ok(())), Setup, "initialize returns {result:?}");
-    poll(|| cluster::leader()?.manager.lock_record()).await;
+    // Only then does each node know its cluster.
+    until(|| {
+        ids.iter()
+            .all(|id| cluster::running(*id).is_some_and(|it| it.manager.lock_record().is_some()))
+    })
+    .await;
 }
 
 fn heal() {

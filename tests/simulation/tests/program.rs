@@ -21,7 +21,15 @@ fn the_first_seeds_pass() {
     let (has_passed, report) = run(&["seeds", "1", "30"]);
     assert!(has_passed, "{report}");
     // Without these, some rules would have checked nothing. A total is listed only if it is not 0.
-    for total in ["reads", "restores", "leaked rows refused", "recovery keys enrolled"] {
+    for total in [
+        "reads on followers",
+        "writes on followers",
+        "restores",
+        "leaked rows refused",
+        "recovery keys enrolled",
+        "misdelivered requests refused",
+        "interrupted changes of members",
+    ] {
         let is_it = |line: &str| line.trim().split_once(' ').is_some_and(|(_, what)| what == total);
         assert!(report.lines().any(is_it), "no {total}: {report}");
     }
@@ -31,7 +39,7 @@ fn the_first_seeds_pass() {
 fn the_oracle_reports_each_deliberate_break() {
     for (case, rule) in [
         ("break-sync", "Keys"),
-        ("break-log", "Durable"),
+        ("break-refusal", "Durable"),
         ("break-silence", "Progress"),
         ("break-read", "Linearizable"),
         ("break-last", "SameOrder"),

@@ -1,6 +1,5 @@
 //! The commands, and the state machine around a [`Database`].
 
-use std::fmt;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
@@ -15,23 +14,7 @@ pub struct Put {
     pub padding: String,
 }
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) enum Command {
-    Put(Put),
-    Keys(ClusterCommand),
-}
-
-impl From<ClusterCommand> for Command {
-    fn from(command: ClusterCommand) -> Self {
-        Self::Keys(command)
-    }
-}
-
-impl fmt::Display for Command {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("command")
-    }
-}
+pub(crate) type Command = nodeseal_openraft10::Command<Put>;
 
 openraft::declare_raft_types!(
     pub(crate) Types: D = Command, R = Reply<usize>, AsyncRuntime = openraft_rt_tokio::TokioRuntime
@@ -57,7 +40,7 @@ impl Application for App {
     type Snapshot = Save;
 
     fn cluster_command(command: &Command) -> Option<&ClusterCommand> {
-        if let Command::Keys(command) = command { Some(command) } else { None }
+        command.keys()
     }
 
     fn applied(&mut self) -> io::Result<Option<u64>> {
@@ -66,7 +49,7 @@ impl Application for App {
 
     fn apply(&mut self, commands: Vec<(u64, Command)>, last: u64) -> io::Result<Vec<usize>> {
         let own = |(index, command)| match command {
-            Command::Put(put) => (index, put),
+            Command::Own(put) => (index, put),
             Command::Keys(_) => panic!("a key command has reached the application"),
         };
         self.0.apply(commands.into_iter().map(own).collect(), last)

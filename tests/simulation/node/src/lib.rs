@@ -14,7 +14,7 @@ use tokio::runtime::{Builder, Handle};
 
 pub use application::{Database, Put, Save};
 pub use manager::{Manager, MemberChange, Status, Written};
-pub use start::{Answer, Call, open, rejoin, restore, unlock};
+pub use start::{Answer, Call, found, open, rejoin, restore, unlock};
 
 /// A node's id in raft.
 pub type Id = u64;

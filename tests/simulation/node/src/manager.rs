@@ -4,10 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
-use nodeseal::cluster::{Duty, KeyIntent, Request};
-use nodeseal::{Keyring, LockRecord};
-use nodeseal_openraft10::{ManagerError, Network, WithKeys};
+use nodeseal::cluster::{Duty, KeyIntent};
+use nodeseal::{Keyring, LockRecord, UnlockKey};
+use nodeseal_openraft10::{
+    Invitation, ManagerError, MemberError, Network, Removal, SubmitError, WithKeys,
+};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers, ReadPolicy};
@@ -23,7 +26,9 @@ pub(crate) type Product = nodeseal_openraft10::Manager<Types, Network<Calls>, Wi
 pub enum Written {
     /// It has this place in its row.
     At(usize),
-    /// The answer was `ForwardToLeader`, which promises that nothing was written.
+    /// It was written, at a place that the node does not know.
+    WithoutReply,
+    /// The answer was `ForwardToLeader` or `NotWritten`, which promise that nothing was written.
     Refused,
     Unknown(String),
 }
@@ -33,15 +38,19 @@ pub enum Written {
 pub struct Status {
     pub leads: bool,
     pub term: u64,
+    pub last: Option<u64>,
     pub applied: Option<u64>,
     pub snapshot: Option<u64>,
     pub purged: Option<u64>,
+    pub members: Vec<Id>,
+    pub voters: Vec<Id>,
 }
 
+/// One of openraft's own calls. The text is an address.
 #[derive(Debug, Clone)]
 pub enum MemberChange {
-    Initialize(Vec<Id>),
-    AddLearner(Id),
+    Initialize(Vec<(Id, String)>),
+    AddLearner(Id, String),
     Promote(Id),
     Remove(Id),
 }
@@ -50,12 +59,19 @@ pub enum MemberChange {
 pub trait Manager: Send + Sync {
     fn answer(&self, request: Vec<u8>) -> Task<Vec<u8>>;
     fn write(&self, put: Put) -> Task<Written>;
+    fn submit(&self, put: Put, deadline: Duration) -> Task<Written>;
     /// Returns `true` if this node may now serve a read.
     fn ensure_linearizable(&self) -> Task<bool>;
+    /// Returns the same.
+    fn barrier(&self) -> Task<bool>;
     fn sync(&self) -> Task<Result<(), ManagerError>>;
     fn duties(&self) -> Task<Result<Vec<Duty>, ManagerError>>;
     fn change_keys(&self, intent: KeyIntent) -> Task<Result<(), ManagerError>>;
-    fn propose(&self, request: Request) -> Task<Result<(), ManagerError>>;
+    fn invite(&self, id: Id) -> Task<Result<Invitation, MemberError>>;
+    fn add(&self, id: Id, address: String) -> Task<Result<(), MemberError>>;
+    fn move_to(&self, id: Id, address: String) -> Task<Result<(), MemberError>>;
+    /// With a new key, it evicts the node.
+    fn remove(&self, id: Id, new_key: Option<Arc<UnlockKey>>) -> Task<Result<(), MemberError>>;
     fn backup(&self, path: PathBuf) -> Task<Result<(), ManagerError>>;
     fn backup_alone(&self, path: PathBuf) -> Task<Result<(), ManagerError>>;
     fn change_members(&self, change: MemberChange) -> Task<Result<(), String>>;
@@ -87,7 +103,7 @@ impl Manager for Running {
 
     fn write(&self, put: Put) -> Task<Written> {
         self.task(|it| async move {
-            match it.write(Command::Put(put)).await {
+            match it.write(Command::Own(put)).await {
                 Ok(Ok(place)) => Written::At(place),
                 Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => {
                     Written::Refused
@@ -96,6 +112,21 @@ impl Manager for Running {
                 Err(error) => Written::Unknown(error.to_string()),
             }
         })
+    }
+
+    fn submit(&self, put: Put, deadline: Duration) -> Task<Written> {
+        self.task(|it| async move {
+            match it.with_deadline(deadline).submit(Command::Own(put)).await {
+                Ok(place) => Written::At(place),
+                Err(SubmitError::NotWritten(_)) => Written::Refused,
+                Err(SubmitError::NoReply { .. }) => Written::WithoutReply,
+                Err(SubmitError::OutcomeUnknown(why)) => Written::Unknown(why.to_string()),
+            }
+        })
+    }
+
+    fn barrier(&self) -> Task<bool> {
+        self.task(|it| async move { it.barrier().await.is_ok() })
     }
 
     fn ensure_linearizable(&self) -> Task<bool> {
@@ -116,8 +147,23 @@ impl Manager for Running {
         self.task(|it| async move { it.change_keys(OPERATOR, &intent).await.map(drop) })
     }
 
-    fn propose(&self, request: Request) -> Task<Result<(), ManagerError>> {
-        self.task(|it| async move { it.propose(OPERATOR, request).await.map(drop) })
+    fn invite(&self, id: Id) -> Task<Result<Invitation, MemberError>> {
+        self.task(|it| async move { it.invite(id).await })
+    }
+
+    fn add(&self, id: Id, address: String) -> Task<Result<(), MemberError>> {
+        self.task(|it| async move { it.add(OPERATOR, id, BasicNode::new(address)).await })
+    }
+
+    fn move_to(&self, id: Id, address: String) -> Task<Result<(), MemberError>> {
+        self.task(|it| async move { it.move_to(id, BasicNode::new(address)).await })
+    }
+
+    fn remove(&self, id: Id, new_key: Option<Arc<UnlockKey>>) -> Task<Result<(), MemberError>> {
+        self.task(|it| async move {
+            let removal = new_key.as_deref().map(Removal::evict).unwrap_or_default();
+            it.remove(OPERATOR, id, removal).await.map(drop)
+        })
     }
 
     fn backup(&self, path: PathBuf) -> Task<Result<(), ManagerError>> {
@@ -151,9 +197,12 @@ impl Manager for Running {
         Status {
             leads: metrics.state.is_leader() && metrics.running_state.is_ok(),
             term: metrics.current_term,
+            last: metrics.last_log_index,
             applied: metrics.last_applied.as_ref().map(|id| id.index),
             snapshot: metrics.snapshot.as_ref().map(|id| id.index),
             purged: metrics.purged.as_ref().map(|id| id.index),
+            members: metrics.membership_config.nodes().map(|(id, _)| *id).collect(),
+            voters: metrics.membership_config.voter_ids().collect(),
         }
     }
 
@@ -174,11 +223,12 @@ async fn change_members(manager: Product, change: MemberChange) -> Result<(), St
     let raft = manager.raft();
     let change = match change {
         MemberChange::Initialize(ids) => {
-            let nodes = BTreeMap::from_iter(ids.into_iter().map(|id| (id, BasicNode::default())));
+            let nodes =
+                BTreeMap::from_iter(ids.into_iter().map(|(id, at)| (id, BasicNode::new(at))));
             return raft.initialize(nodes).await.map_err(|error| error.to_string());
         }
-        MemberChange::AddLearner(id) => {
-            let added = raft.add_learner(id, BasicNode::default(), true).await;
+        MemberChange::AddLearner(id, at) => {
+            let added = raft.add_learner(id, BasicNode::new(at), true).await;
             return added.map(drop).map_err(|error| error.to_string());
         }
         MemberChange::Promote(id) => ChangeMembers::AddVoterIds(BTreeSet::from([id])),

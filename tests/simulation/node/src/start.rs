@@ -1,4 +1,4 @@
-//! The ways in which a node begins: a start, a rejoin and a restore.
+//! The ways in which a node begins: a founding, a start, a rejoin and a restore.
 
 use std::io;
 use std::sync::Arc;
@@ -6,30 +6,40 @@ use std::sync::Arc;
 use nodeseal::keyring::Way;
 use nodeseal::store::VerifiedBackup;
 use nodeseal::{Keyring, NodeDir, Store, UnlockKey};
-use nodeseal_openraft10::{Network, Rejoin, Transport, config, restore_with};
+use nodeseal_openraft10::{CreateError, Network, Rejoin, Transport, config, restore_with};
 use openraft::{BasicNode, SnapshotPolicy};
 
 use crate::application::{App, Types};
 use crate::manager::{Product, Running};
 use crate::{Database, Id, Manager, Task};
 
-/// Sends a request to a node, and returns the reply.
-pub type Call = Box<dyn Fn(Id, Vec<u8>) -> Task<io::Result<Vec<u8>>> + Send + Sync>;
+/// Sends a request to an address, and returns the reply.
+pub type Call = Box<dyn Fn(String, Vec<u8>) -> Task<io::Result<Vec<u8>>> + Send + Sync>;
 /// Returns a node's reply to a request.
 pub type Answer = Arc<dyn Fn(Vec<u8>) -> Task<Vec<u8>> + Send + Sync>;
 
 pub(crate) struct Calls(Call);
 
 impl Transport<Types> for Calls {
-    type Connection = Id;
+    type Connection = String;
 
-    async fn connect(&self, id: &Id, _: &BasicNode) -> io::Result<Id> {
-        Ok(*id)
+    async fn connect(&self, _: &Id, node: &BasicNode) -> io::Result<String> {
+        Ok(node.addr.clone())
     }
 
-    async fn call(&self, to: &mut Id, request: &[u8]) -> io::Result<Vec<u8>> {
-        (self.0)(*to, request.to_vec()).await
+    async fn call(&self, to: &mut String, request: &[u8]) -> io::Result<Vec<u8>> {
+        (self.0)(to.clone(), request.to_vec()).await
     }
+}
+
+/// Makes `dir` the first node of a new cluster.
+pub fn found(
+    dir: &NodeDir,
+    (id, address): (Id, &str),
+    key: &UnlockKey,
+    attachments: &[(&str, &[u8])],
+) -> Result<Store, CreateError> {
+    nodeseal_openraft10::found::<Types>(dir, id, BasicNode::new(address), key, attachments)
 }
 
 /// Unlocks with `way`, or else with the directory's providers.
@@ -74,7 +84,7 @@ pub fn rejoin(id: Id, store: Store) -> io::Result<(Answer, Task<()>)> {
 pub fn restore(
     backup: VerifiedBackup,
     new_key: &UnlockKey,
-    id: Id,
+    (id, address): (Id, &str),
     dir: &NodeDir,
     database: &dyn Fn(&Keyring) -> Arc<dyn Database>,
 ) -> Result<(), nodeseal::Error> {
@@ -83,5 +93,5 @@ pub fn restore(
         let database = database(store.keyring());
         Ok((store, App(database)))
     };
-    restore_with::<Types, _>(backup, Some(new_key), id, BasicNode::default(), create).map(drop)
+    restore_with::<Types, _>(backup, Some(new_key), id, BasicNode::new(address), create).map(drop)
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::script::LEAK;
 use super::{Case, case};
-use crate::event::{Event, Fault, Side, Step, Target, play};
+use crate::event::{Event, Fault, Step, Target, play};
 use crate::life::End;
 use crate::network::Blocks;
 use crate::operator::{Procedure, Sequel};
@@ -22,12 +22,11 @@ pub fn cases() -> Vec<Case> {
     let isolate = on_follower(Fault::Isolated(Blocks::Everything), secs(9));
     let stop = on_follower(Fault::End(End::Stop), secs(6));
     let blackout = Event::Blackout { longest: millis(10) };
-    let after_write = Event::BlackoutAfterWrite { slow: Side::Leader };
     let kill = on_follower(Fault::End(End::Kill), millis(100));
     let hog = on_follower(Fault::DiskHogged, FOREVER);
     vec![
         schedule("break-sync", Break::DiskSkipsSyncs, millis(600), &[blackout]),
-        schedule("break-log", Break::LogIsNotSynced, millis(600), &[after_write]),
+        schedule("break-refusal", Break::SilenceMeansRefusal, millis(100), &[0, 1, 2].map(slow)),
         schedule("break-silence", Break::NetworkIsSilent, millis(600), &[]),
         schedule("break-read", Break::ReadsAreLocal, millis(60), &[isolate]),
         schedule("break-last", Break::DatabaseForgetsLast, millis(600), &[kill]),

@@ -5,13 +5,11 @@ use std::sync::Arc;
 
 use node::Id;
 use nodeseal::cluster::{Duty, KeyIntent};
-use nodeseal::id::NodeId;
 use nodeseal::keyring::Exposed;
 
 use super::safe::{Key, SAFE, current_key};
 use super::{
-    DESK, Sequel, confirm, drop_recovery, enroll_recovery, evict, members, must_change, name,
-    rotate,
+    DESK, Sequel, confirm, drop_recovery, enroll_recovery, evict, members, must_change, rotate,
 };
 use crate::cluster::{self, Role, Running};
 use crate::oracle::keys;
@@ -31,9 +29,9 @@ pub async fn attend() -> bool {
     trace!("duties: {:?}", Vec::from_iter(lists.iter().map(|it| (it.node.id, &it.duties))));
     let duties = || lists.iter().flat_map(|list| &list.duties);
     if DESK.lock().queue.is_empty()
-        && let Some(name) = duties().find_map(awaited_in_vain)
+        && let Some(id) = duties().find_map(awaited_in_vain)
     {
-        evict(name).await;
+        evict(id).await;
         return false;
     }
     let are_caught_up = lists.len() == all.len() && !duties().any(is_lag);
@@ -71,14 +69,14 @@ fn is_lag(duty: &Duty) -> bool {
     matches!(duty, Duty::Maintain | Duty::MakeRoom(..) | Duty::AwaitManagers(_))
 }
 
-/// Returns the name of a removed node that the duty waits for. One that has never reported is listed by its raft id.
-fn awaited_in_vain(duty: &Duty) -> Option<&NodeId> {
+/// Returns a removed node that the duty waits for. One that has never reported is listed by its raft id.
+fn awaited_in_vain(duty: &Duty) -> Option<Id> {
     let (Duty::AwaitManagers(names) | Duty::AwaitActions(names)) = duty else { return None };
-    let removed = cluster::with_roles(&[Role::Removed]);
-    let is_of = |it: &NodeId, id: Id| {
-        *it == name(id) || it.to_string() == format!("unreported-raft-id.{id}")
+    let is_named = |id: &Id| {
+        let own = [format!("m{id}"), format!("unreported-raft-id.{id}")];
+        names.iter().any(|name| own.contains(&name.to_string()))
     };
-    names.iter().find(|it| removed.iter().any(|id| is_of(it, *id)))
+    cluster::with_roles(&[Role::Removed]).into_iter().find(is_named)
 }
 
 /// Returns `true` if it has changed the cluster's keys, so that all lists are outdated.

@@ -1,16 +1,23 @@
-//! Joins and removals. They happen one at a time, but beside the changes of keys.
+//! Joins, moves and removals. They happen one at a time, but beside the changes of keys.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
-use node::{Id, MemberChange};
-use nodeseal::{LockRecord, Protector};
+use node::{Id, Manager, MemberChange, Task};
+use nodeseal::secret::SecretBytes;
+use nodeseal::{Protector, UnlockKey};
+use nodeseal_openraft10::{Invitation, MemberError, MemberRefusal};
 
 use super::Procedure;
-use crate::cluster::{self, Role};
+use super::safe::current_key;
+use crate::cluster::{self, EMPTIED, Role, with_node};
 use crate::event::Target;
-use crate::life::{self, End};
+use crate::life::{self, End, Origin};
+use crate::oracle::{apart, stops};
 use crate::report::count;
-use crate::runtime::{FOREVER, Global, millis, pause, poll, secs, up_to};
+use crate::runtime::{
+    FOREVER, Global, choose, millis, now, one_in, pause, poll, secs, spawn, until, up_to,
+};
 
 const FEWEST: usize = 3;
 const MOST: usize = 5;
@@ -18,16 +25,30 @@ const MOST: usize = 5;
 #[derive(Debug, Clone, Copy)]
 pub enum Change {
     Join,
+    /// With `NodeDir::create` and openraft's own calls.
+    JoinByHand,
+    /// The node gets another address, with or without a restart.
+    Move(Target),
     Remove(Target, Farewell),
+    /// The node loses its directory, runs with a new one under its old raft id, and is then removed.
+    Empty(Target, Remade),
 }
 
-/// What the operator does about the keys of a removed node.
 #[derive(Debug, Clone, Copy)]
 pub enum Farewell {
+    Remove,
     Evict,
-    Forget,
-    /// Nothing, until a pending action waits for that node.
-    Ignore,
+    /// openraft's own call, and nothing else until a pending action waits for that node.
+    ByHand,
+}
+
+/// How an emptied directory is made again.
+#[derive(Debug, Clone, Copy)]
+pub enum Remade {
+    ByHand,
+    /// From the node's old invitation, if it had one.
+    Invited,
+    Founded,
 }
 
 #[derive(Default)]
@@ -35,6 +56,8 @@ struct Plans {
     queue: VecDeque<Change>,
     is_changing: bool,
     begun: u64,
+    /// The copies that an operator should not have kept.
+    invitations: BTreeMap<Id, SecretBytes>,
 }
 
 static PLANS: Global<Plans> = Global::new();
@@ -69,10 +92,13 @@ pub(super) async fn work() {
         let size = cluster::members().len();
         match change {
             Change::Join if size < MOST => join().await,
+            Change::JoinByHand if size < MOST => join_by_hand().await,
+            Change::Move(target) => move_away(target.id()).await,
             Change::Remove(target, farewell) if size > FEWEST => {
                 remove(target.id(), farewell).await
             }
-            Change::Join | Change::Remove(..) => {}
+            Change::Empty(target, remade) if size > FEWEST => empty(target.id(), remade).await,
+            _ => {}
         }
         PLANS.lock().is_changing = false;
         super::look_again();
@@ -87,35 +113,162 @@ fn begin_next() -> Option<Change> {
     Some(change)
 }
 
-async fn join() {
-    let record = poll(|| cluster::leader()?.manager.lock_record()).await;
-    let record = LockRecord::decode(record.encode().expose()).expect("a lock record reads back");
+/// Repeats a call on any voter, until it is done or is refused for a reason that no fault explains. The operator often
+/// loses patience, which interrupts the call.
+async fn repeat<T: Send + 'static>(
+    what: &str,
+    avoided: Option<Id>,
+    call: impl Fn(&dyn Manager) -> Task<Result<T, MemberError>>,
+) -> Result<T, MemberRefusal> {
+    loop {
+        let mut voters = cluster::with_roles(&[Role::Voter, Role::Leaving]);
+        voters.retain(|id| Some(*id) != avoided);
+        if let Some(node) = cluster::running(choose(&voters)) {
+            let patience = choose(&[up_to(millis(40)), up_to(millis(400)), secs(8), secs(70)]);
+            let result = node.ask(patience, &call).await;
+            trace!(
+                "operator: {what} on m{}: {:?}",
+                node.id,
+                result.as_ref().map(|it| it.as_ref().err())
+            );
+            match result {
+                Some(Ok(done)) => return Ok(done),
+                Some(Err(MemberError::Refused(refusal))) if !may_pass(&refusal) => {
+                    return Err(refusal);
+                }
+                Some(Err(error)) => stops::complaint(&node.disk, what, &error),
+                None => count("interrupted changes of members"),
+            }
+        }
+        pause(up_to(millis(500))).await;
+    }
+}
+
+const fn may_pass(refusal: &MemberRefusal) -> bool {
+    use MemberRefusal::{LeaderUnreachable, NoMajority, Unreachable};
+    matches!(refusal, Unreachable(_) | LeaderUnreachable { .. } | NoMajority)
+}
+
+fn must<T>(what: &str, result: Result<T, MemberRefusal>) -> T {
+    result.unwrap_or_else(|refusal| fail!(Procedures, "{what} is refused: {refusal}"))
+}
+
+pub async fn join() {
     let id = next_id();
-    life::create(id, Protector::lock_record(&record)).await;
-    pause(up_to(secs(3))).await;
-    on_leader(MemberChange::AddLearner(id)).await;
-    cluster::set_role(id, Role::Joining);
-    on_leader(MemberChange::Promote(id)).await;
+    let invitation = must("invite", repeat("invite", None, |it| it.invite(id)).await);
+    PLANS.lock().invitations.insert(id, invitation.encode().expect("an invitation encodes"));
+    cluster::add(id);
+    life::create(id, Origin::Join(invitation)).await;
+    pause(up_to(secs(1))).await;
+    spawn(note_learner(id));
+    match repeat("add", None, |it| it.add(id, cluster::address(id))).await {
+        Err(MemberRefusal::KeysChanged) => {
+            count("outdated invitations");
+            retire(id);
+            return Box::pin(join()).await;
+        }
+        added => must("add", added),
+    }
     cluster::set_role(id, Role::Voter);
     count("joins");
 }
 
+async fn note_learner(id: Id) {
+    let is_outside = || with_node(id, |node| node.role == Role::Outside);
+    let is_listed =
+        || cluster::leader().is_some_and(|it| it.manager.status().members.contains(&id));
+    until(|| !is_outside() || is_listed()).await;
+    if is_outside() {
+        cluster::set_role(id, Role::Joining);
+    }
+}
+
+async fn by_lock_record() -> Origin {
+    let record = poll(|| cluster::leader()?.manager.lock_record()).await;
+    Origin::ByHand(Protector::lock_record(&record))
+}
+
+async fn join_by_hand() {
+    let (origin, id) = (by_lock_record().await, next_id());
+    cluster::add(id);
+    life::create(id, origin).await;
+    pause(up_to(secs(3))).await;
+    on_leader(MemberChange::AddLearner(id, cluster::address(id))).await;
+    cluster::set_role(id, Role::Joining);
+    on_leader(MemberChange::Promote(id)).await;
+    cluster::set_role(id, Role::Voter);
+    count("joins by hand");
+}
+
+async fn move_away(id: Id) {
+    let address = format!("m{id}-{}:7000", now().as_micros());
+    with_node(id, |node| (node.address, node.is_moving) = (Some(address.clone()), true));
+    if one_in(2) {
+        life::order(id, End::Stop, up_to(secs(3)));
+    }
+    must("move", repeat("move", None, |it| it.move_to(id, address.clone())).await);
+    with_node(id, |node| node.is_moving = false);
+    count("moves");
+}
+
 async fn remove(id: Id, farewell: Farewell) {
     cluster::set_role(id, Role::Leaving);
-    on_leader(MemberChange::Remove(id)).await;
+    match farewell {
+        Farewell::Remove => call_remove(id, None).await,
+        Farewell::ByHand => on_leader(MemberChange::Remove(id)).await,
+        Farewell::Evict => {
+            super::request(Procedure::Evict(id));
+            until(|| with_node(id, |node| node.role == Role::Removed)).await;
+        }
+    }
     cluster::set_role(id, Role::Removed);
     pause(up_to(secs(3))).await;
-    life::order(id, End::Stop, FOREVER);
-    match farewell {
-        Farewell::Evict => super::request(Procedure::Evict(id)),
-        Farewell::Forget => super::request(Procedure::Forget(id)),
-        Farewell::Ignore => {}
-    }
+    retire(id);
     count("removals");
 }
 
+/// With a new key, it evicts the node.
+pub(super) async fn call_remove(id: Id, new_key: Option<Arc<UnlockKey>>) {
+    let avoided = new_key.is_some().then_some(id);
+    must("remove", repeat("remove", avoided, |it| it.remove(id, new_key.clone())).await);
+    cluster::set_role(id, Role::Removed);
+}
+
+fn retire(id: Id) {
+    cluster::set_role(id, Role::Removed);
+    life::order(id, End::Stop, FOREVER);
+}
+
+async fn empty(id: Id, remade: Remade) {
+    // A node refuses only a caller that knows it to have held the log, as all do in a calm cluster.
+    let is_ready = |id| cluster::running(id).is_some_and(|node| node.is_ready());
+    for _ in 0..2 {
+        until(|| cluster::members().into_iter().all(is_ready)).await;
+        pause(secs(2)).await;
+    }
+    let (invitation, address) = (PLANS.lock().invitations.remove(&id), cluster::address(id));
+    let origin = match (remade, invitation) {
+        (Remade::Founded, _) => Origin::Found(current_key(), address.clone()),
+        (Remade::Invited, Some(saved)) => {
+            Origin::Join(Invitation::read(saved.expose()).expect("an invitation reads back"))
+        }
+        _ => by_lock_record().await,
+    };
+    let (lost, emptied) = (id, EMPTIED + id);
+    cluster::set_role(lost, Role::Leaving);
+    with_node(lost, |node| node.address = None);
+    life::order(lost, End::Kill, FOREVER);
+    cluster::add(emptied);
+    with_node(emptied, |node| node.address = Some(address));
+    life::create(emptied, origin).await;
+    pause(secs(3) + up_to(secs(10))).await;
+    remove(lost, choose(&[Farewell::Remove, Farewell::Evict])).await;
+    apart::emptied(emptied);
+    retire(emptied);
+}
+
 /// Repeats the change until a leader confirms it. One that removes itself may lose the reply.
-async fn on_leader(change: MemberChange) {
+pub async fn on_leader(change: MemberChange) {
     loop {
         if let Some(leader) = cluster::leader() {
             let result = leader.ask(secs(10), |it| it.change_members(change.clone())).await;

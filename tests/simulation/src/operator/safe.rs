@@ -17,6 +17,8 @@ pub static SAFE: Global<Safe> = Global::new();
 pub struct Safe {
     /// The unlock keys that some node may need, the oldest first.
     pub kept: Vec<Arc<UnlockKey>>,
+    /// All unlock keys that there have been, for the machines that are apart.
+    all: Vec<Arc<UnlockKey>>,
     pub current: Option<Arc<UnlockKey>>,
     /// The key of a rotation that awaits its confirmation.
     pub pending: Option<Arc<UnlockKey>>,
@@ -68,6 +70,10 @@ impl Safe {
         self.kept.iter().rev().map(|key| Key::Unlock(key.clone()).way())
     }
 
+    pub fn all_ways(&self) -> impl Iterator<Item = Way> {
+        self.all.iter().rev().map(|key| Key::Unlock(key.clone()).way())
+    }
+
     pub fn recovery_way(&self) -> Option<Way> {
         self.recovers_all.clone().map(|key| Key::Recovery(key).way())
     }
@@ -81,7 +87,9 @@ impl Safe {
 /// Makes an unlock key, and keeps it before anything uses it.
 pub fn new_key() -> Arc<UnlockKey> {
     let key = Arc::new(UnlockKey::generate().expect("there is randomness"));
-    SAFE.lock().kept.push(key.clone());
+    let safe = &mut *SAFE.lock();
+    safe.kept.push(key.clone());
+    safe.all.push(key.clone());
     key
 }
 

@@ -18,6 +18,7 @@ struct History {
     /// The write at each index of the log.
     log: BTreeMap<u64, u64>,
     acknowledged: Vec<Acknowledged>,
+    without_reply: Vec<u64>,
     refused: Vec<u64>,
     reads: Vec<Read>,
     /// The most that any client has seen of each row.
@@ -72,6 +73,10 @@ pub fn acknowledged(write: u64, row: u8, place: usize) {
     history.acknowledged.push(Acknowledged { write, row, place });
 }
 
+pub fn written_without_reply(write: u64) {
+    HISTORY.lock().without_reply.push(write);
+}
+
 pub fn refused(write: u64) {
     HISTORY.lock().refused.push(write);
 }
@@ -116,6 +121,9 @@ pub fn check(end: &Contents) {
     let history = HISTORY.lock();
     for it in &history.acknowledged {
         ensure!(ids_of(end, it.row).get(it.place) == Some(&it.write), Durable, "{it:?} is lost");
+    }
+    for write in &history.without_reply {
+        ensure!(applied.contains(write), Durable, "write {write} was said to be written");
     }
     for write in &history.refused {
         ensure!(!applied.contains(write), Durable, "write {write} was refused, but applied");

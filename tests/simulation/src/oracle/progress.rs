@@ -94,5 +94,6 @@ fn is_majority(set: &[Id], voters: &[Id]) -> bool {
 
 fn is_healthy(id: Id) -> bool {
     cluster::running(id).is_some_and(|node| node.process.is_running() && node.disk.is_healthy())
+        && !cluster::with_node(id, |node| node.is_moving)
         && cluster::storage(id).files().load_delay.is_zero()
 }

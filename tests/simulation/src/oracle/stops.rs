@@ -19,10 +19,13 @@ const NO_SPACE: &str = "No space left";
 pub fn stopped(id: Id, why: &str) {
     check_advice(why);
     let suffered = cluster::disk(id).suffered();
-    let follows_failure = why.contains("an earlier write failed");
+    let follows_failure = why.contains("an earlier write failed") || why.contains("write_failed");
     let excuse = if suffered.io_error && (follows_failure || why.contains(IO_ERROR)) {
         "after an I/O error"
-    } else if suffered.no_space && settings().has_quota && (follows_failure || why.contains(NO_SPACE)) {
+    } else if suffered.no_space
+        && settings().has_quota
+        && (follows_failure || why.contains(NO_SPACE))
+    {
         "under a quota"
     } else if suffered.no_space && why.contains("audit.log") {
         "with a full audit file"
