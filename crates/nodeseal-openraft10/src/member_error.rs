@@ -41,7 +41,7 @@ pub enum MemberRefusal {
     OtherAddress,
     /// The member with this raft id has the same name.
     NameTaken(String),
-    /// The node's name was never recorded. It may be one of these.
+    /// The node's name was never recorded. Unless the node has never run, it is one of these.
     NameUnknown(Vec<String>),
     /// The cluster's keys have changed since the invitation.
     KeysChanged,
@@ -64,6 +64,10 @@ pub enum MemberRefusal {
     Unsupported(String),
     /// The node is [migrating](nodeseal::NodeDir::migrating).
     Migrating,
+    /// The new key of an eviction is the cluster's current or pending one.
+    KeyInUse,
+    /// An eviction has a new key, but the cluster is not locked.
+    NotLocked,
 }
 
 impl fmt::Display for MemberRefusal {
@@ -90,7 +94,7 @@ impl fmt::Display for MemberRefusal {
                 "the node at this address has a log, but is no member: check the address, or let the node join \
                  with an empty directory",
             ),
-            Self::Unreachable(why) => write!(f, "the node is not reached at this address: {why}"),
+            Self::Unreachable(why) => write!(f, "the node at this address does not answer, or refuses the call: {why}"),
             Self::LeaderUnreachable { leader, why } => write!(
                 f,
                 "the new node does not reach the leader at its recorded address, so move node {leader} to an \
@@ -104,6 +108,11 @@ impl fmt::Display for MemberRefusal {
                 f.write_str("a node must not see the key that evicts it: give this order to another node")
             }
             Self::Unsupported(why) => f.write_str(why),
+            Self::KeyInUse => f.write_str("the evicted node knows this key: make a new one"),
+            Self::NotLocked => f.write_str(
+                "the cluster is not locked, so it takes no new key: lock it first, or evict the node without one, \
+                 through `change_keys`",
+            ),
             Self::Migrating => ManagerError::Migrating.fmt(f),
         }
     }

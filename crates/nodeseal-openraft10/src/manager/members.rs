@@ -92,8 +92,16 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     pub async fn add(&self, by: &str, id: C::NodeId, node: C::Node) -> Result<(), MemberError> {
         let (text, joiner) = (id.to_string(), (id.clone(), node.clone()));
         self.in_order(&id, async {
-            let name = self.check_joiner(&joiner).await?;
-            let index = self.step(Step::Learn(address::encode(id.clone(), node)?), None).await?;
+            let learn = Step::Learn(address::encode(id.clone(), node)?);
+            // The checks hold only for the members that they have seen.
+            let (name, index) = loop {
+                self.caught_up().await?;
+                let seen = self.metrics().membership_config.log_id().index();
+                let name = self.check_joiner(&joiner).await?;
+                if let Ok(index) = self.try_step(learn.clone(), seen, None).await? {
+                    break (name, index);
+                }
+            };
             while !matches!(
                 self.ask(joiner.clone(), &Errand::About(Some(index))).await,
                 Ok(Answer::About(About { has_applied: true, .. }))
@@ -109,7 +117,6 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
 
     /// Returns the name of a node that may be added.
     async fn check_joiner(&self, joiner @ (id, node): &Member<C>) -> Result<String, MemberError> {
-        self.caught_up().await?;
         let (text, known) = (id.to_string(), self.address_of(id));
         match &known {
             Some(known) if known != node => return Err(MemberRefusal::OtherAddress.into()),
@@ -251,7 +258,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         let late = C::now() + STARTING;
         loop {
             match self.ask(member.clone(), &Errand::About(None)).await {
-                Ok(Answer::About(about)) => return Ok(about),
+                Ok(Answer::About(about)) => return self.check_name(&member.0, about),
                 Ok(answer) => return Err(answer.into_error().into()),
                 Err(error) => match error.kind() {
                     io::ErrorKind::NotConnected if C::now() < late => C::sleep(4 * PAUSE).await,
@@ -261,6 +268,17 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
                     }
                 },
             }
+        }
+    }
+
+    /// Refuses a node of another name, as one of a cluster that has no id yet may be.
+    fn check_name(&self, id: &C::NodeId, about: About) -> Result<About, MemberError> {
+        match self.members()?.name_of(&id.to_string()) {
+            Some(name) if name != about.name => {
+                let why = format!("its name is {}, and not {name}", one_line(&about.name));
+                Err(MemberRefusal::Unreachable(why).into())
+            }
+            _ => Ok(about),
         }
     }
 

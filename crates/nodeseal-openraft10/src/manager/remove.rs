@@ -21,20 +21,27 @@ use crate::{MemberError, MemberRefusal};
 pub struct Removal<'a> {
     new_key: Option<&'a UnlockKey>,
     name: Option<NodeId>,
+    has_never_run: bool,
 }
 
 impl<'a> Removal<'a> {
-    /// Also [evicts](KeyIntent::evict) the node: declares every key that it knew leaked, and locks the cluster with `new_key`. Use
+    /// Also [evicts](KeyIntent::evict) the node: declares every key that it knew leaked, and makes `new_key` the cluster's unlock key. Use
     /// it unless you can wipe the node's disk. The operator must have saved `new_key`.
     #[must_use]
     pub const fn evict(new_key: &'a UnlockKey) -> Self {
-        Self { new_key: Some(new_key), name: None }
+        Self { new_key: Some(new_key), name: None, has_never_run: false }
     }
 
     /// Names the node, after [`MemberRefusal::NameUnknown`]. A name that the cluster has recorded overrules this one.
     #[must_use]
     pub fn named(self, name: NodeId) -> Self {
         Self { name: Some(name), ..self }
+    }
+
+    /// Says that the node has never run, so that none of the names in [`MemberRefusal::NameUnknown`] is its own.
+    #[must_use]
+    pub fn never_run(self) -> Self {
+        Self { has_never_run: true, ..self }
     }
 }
 
@@ -105,7 +112,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         let text = id.to_string();
         let dismissed = async {
             // Two removals must not each count on the other's node.
-            while !self.dismiss(by, id, removal.name.as_ref()).await? {
+            while !self.dismiss(by, id, removal).await? {
                 C::sleep(PAUSE).await;
             }
             Ok(())
@@ -140,29 +147,37 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         &self,
         by: &str,
         id: &C::NodeId,
-        given: Option<&NodeId>,
+        removal: &Removal<'_>,
     ) -> Result<bool, MemberError> {
         let (text, index) = (id.to_string(), self.caught_up().await?);
-        let group = self.metrics().membership_config;
-        let is_member = group.membership().get_node(id).is_some();
-        let has_stand_in = self.view().node(&stand_in(&text)?).is_some();
-        let is_known = is_member || has_stand_in || self.view().has_used(&text);
-        let name = self.name_to_remove(&text, is_known, given)?;
+        let (stored, view) = (self.metrics().membership_config, self.view());
+        let (group, record) = (stored.membership(), view.lock_record().filter(|it| it.is_locked()));
+        let is_member = group.get_node(id).is_some();
+        let is_known = is_member || view.node(&stand_in(&text)?).is_some() || view.has_used(&text);
+        let name = self.name_to_remove(&text, is_known, removal)?;
+        // The leak comes last, so only a repetition for a former member may find its own key.
+        let is_in_use = |key| record.is_some_and(|it| it.is_for(key) || it.is_pending_for(key));
+        match removal.new_key {
+            Some(_) if record.is_none() => return Err(MemberRefusal::NotLocked.into()),
+            Some(key) if is_member && is_in_use(key) => return Err(MemberRefusal::KeyInUse.into()),
+            _ => {}
+        }
         if group.voter_ids().any(|it| it == *id) {
-            let left = group
-                .nodes()
-                .filter(|it| it.0 != id && group.voter_ids().any(|voter| voter == *it.0));
-            let left = Vec::from_iter(left.map(|(id, node)| (id.clone(), node.clone())));
+            // An interrupted change leaves two sets of voters, and openraft continues from the last.
+            let left = group.get_joint_config().last().into_iter().flatten().filter(|it| *it != id);
+            let left = Vec::from_iter(
+                left.filter_map(|it| Some((it.clone(), group.get_node(it)?.clone()))),
+            );
             let running = join_all(left.into_iter().map(|it| self.has_applied(it, index))).await;
             if running.iter().filter(|is| **is).count() * 2 <= running.len() {
                 return Err(MemberRefusal::NoMajority.into());
             }
         }
-        if !self.view().has_used(&text) || self.view().name_of(&text) != name.as_deref() {
+        if !view.has_used(&text) || view.name_of(&text) != name.as_deref() {
             self.propose(by, Cluster::record_member(&text, name.as_deref())).await?;
         }
-        Ok(!is_member
-            || self.try_step(Step::Leave(id.clone()), group.log_id().index(), None).await?.is_ok())
+        // Also for a former member, because the entry that drops it may not be committed.
+        Ok(self.try_step(Step::Leave(id.clone()), stored.log_id().index(), None).await?.is_ok())
     }
 
     /// Returns `None` for a node that has never reported.
@@ -170,17 +185,17 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         &self,
         id: &str,
         is_known: bool,
-        given: Option<&NodeId>,
+        removal: &Removal<'_>,
     ) -> Result<Option<String>, MemberError> {
         let members = self.members()?;
         if let Some(name) = members.name_of(id) {
             return Ok(Some(name.to_owned()));
         }
         let names = members.without_raft_id();
-        match given.filter(|name| names.contains(name)) {
-            _ if !is_known => Err(MemberRefusal::UnknownId.into()),
+        match removal.name.as_ref().filter(|name| names.contains(name)) {
             Some(name) => Ok(Some(name.to_string())),
-            None if names.is_empty() => Ok(None),
+            None if !is_known => Err(MemberRefusal::UnknownId.into()),
+            None if names.is_empty() || removal.has_never_run => Ok(None),
             None => {
                 Err(MemberRefusal::NameUnknown(names.iter().map(NodeId::to_string).collect())
                     .into())
@@ -190,10 +205,15 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
 
     /// Returns `true` if the member runs, and has the entry at `index`. One of an earlier release only says that it runs.
     async fn has_applied(&self, member: Member<C>, index: u64) -> bool {
-        member.0 == *self.raft().node_id()
-            || match self.ask(member, &Errand::About(Some(index))).await {
-                Ok(answer) => matches!(answer, Answer::About(About { has_applied: true, .. })),
-                Err(error) => error.kind() == io::ErrorKind::Unsupported,
+        if member.0 == *self.raft().node_id() {
+            return true;
+        }
+        match (self.ask(member.clone(), &Errand::About(Some(index))).await, self.courier()) {
+            (Ok(answer), _) => matches!(answer, Answer::About(About { has_applied: true, .. })),
+            (Err(error), Ok(courier)) if error.kind() == io::ErrorKind::Unsupported => {
+                courier.probe(member).await.is_ok()
             }
+            _ => false,
+        }
     }
 }

@@ -31,7 +31,8 @@ pub enum SubmitError {
         /// The entry's index.
         index: u64,
     },
-    /// The command may have reached a leader, so it may be applied, even later. Read the state before you submit it again.
+    /// The command may have reached a leader, so it may be applied, even after a read has missed it. Submit it again only if
+    /// applying it twice does no harm, as when your state machine remembers an id in each command.
     OutcomeUnknown(io::Error),
 }
 
@@ -76,7 +77,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     ///     Ok(reply) => println!("{reply}"),
     ///     Err(SubmitError::NotWritten(why)) => println!("it is safe to try again: {why}"),
     ///     Err(SubmitError::NoReply { .. }) => println!("it is written"),
-    ///     Err(SubmitError::OutcomeUnknown(why)) => println!("read before you try again: {why}"),
+    ///     Err(SubmitError::OutcomeUnknown(why)) => println!("it may still be applied: {why}"),
     /// }
     /// # }
     /// ```
@@ -143,7 +144,10 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
 
     /// Proposes a checked command of `len` bytes. After an error, it may have been written.
     pub(super) async fn write_here(&self, command: C::D, len: usize) -> io::Result<Attempt<C::R>> {
-        let Some(_admitted) = self.shared.try_admit(len) else { return Ok(Attempt::Not) };
+        let is_running = self.raft().metrics().borrow_watched().running_state.is_ok();
+        let Some(_admitted) = self.shared.try_admit(len).filter(|_| is_running) else {
+            return Ok(Attempt::Not);
+        };
         match self.raft().client_write(command).await {
             Ok(written) => Ok(Attempt::Written(written.log_id.index, Some(written.data))),
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Ok(Attempt::Not),
@@ -193,7 +197,7 @@ impl fmt::Display for SubmitError {
                 "the command was written at index {index}, but this node has no reply for it, so read the state"
             ),
             Self::OutcomeUnknown(why) => {
-                write!(f, "the outcome is unknown, so read the state before you retry: {why}")
+                write!(f, "the outcome is unknown, and the command may still be applied: {why}")
             }
         }
     }

@@ -1,9 +1,11 @@
 //! Refusing the requests that are not meant for this node.
 
+use core::panic::AssertUnwindSafe;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use nodeseal_raft::{NetworkContext, one_line};
 use openraft::type_config::TypeConfigExt;
 use openraft::type_config::alias::InstantOf;
@@ -122,7 +124,8 @@ impl<C: RaftTypeConfig> Unstamped<C> {
         drop(rounds);
         let (shared, round) = (self.clone(), desk.has_unstamped_member());
         drop(C::spawn(async move {
-            let is_found = round.await;
+            // A panic is that of the caller's transport.
+            let is_found = AssertUnwindSafe(round).catch_unwind().await.unwrap_or(false);
             let (mut rounds, now) = (shared.rounds(), Some(C::now()));
             (rounds.ended, rounds.is_running) = (now, false);
             match is_found {

@@ -139,6 +139,9 @@ impl<C: Types, S: Server<C>> Receiver<C, S> {
             }
             // The caller then sends its command later.
             Call::Hello | Call::Prepare if self.inbox.is_crowded() => return Err(busy()),
+            Call::Prepare if self.context.has_ended() => {
+                return Err(io::Error::other("the node has stopped"));
+            }
             Call::Hello | Call::Prepare => {
                 let ticket = new_id();
                 keep(ticket, Held::Ticket);

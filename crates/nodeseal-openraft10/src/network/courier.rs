@@ -53,7 +53,10 @@ impl<C: Types, T: Transport<C>> Courier<C> for Pool<C, T> {
             let mut link = self.take(to);
             let stamps = match ask(&mut link, Call::Probe, &[]).await {
                 Ok(Reply::Probed { stamps }) => stamps,
-                Err(error) if error.kind() == io::ErrorKind::Unsupported => false,
+                // Such a node has not looked at the receiver's id yet.
+                Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+                    ask(&mut link, Call::Hello, &[]).await.map(|_| false)?
+                }
                 reply => return Err(reply.err().unwrap_or_else(unexpected)),
             };
             self.put(link);

@@ -36,6 +36,8 @@ const AROUND: usize = 10_000;
 const LEAST_CEILING: usize = 64_000;
 /// The time after which longer pieces are tried again.
 const LOWERED: Duration = Duration::from_secs(60);
+/// The time after which a node of an earlier release gets a stamp again, because an idle link would miss its upgrade.
+const UNSTAMPED: Duration = Duration::from_secs(2);
 /// The limit for a node that answers, but does not finish.
 const BUSY: Duration = Duration::from_secs(30);
 
@@ -53,8 +55,8 @@ pub(super) struct Link<C: Types, T: Transport<C>> {
     /// The time of the quickest short call.
     round_trip: Option<Duration>,
     standing: Standing,
-    /// The node could not read a stamp, and has taken each request since.
-    is_unstamped: bool,
+    /// When the node could not read a stamp, if it has taken each request since.
+    unstamped_since: Option<InstantOf<C>>,
 }
 
 impl<C: Types, T: Transport<C>> Link<C, T> {
@@ -69,7 +71,7 @@ impl<C: Types, T: Transport<C>> Link<C, T> {
             ceiling,
             round_trip,
             standing,
-            is_unstamped: false,
+            unstamped_since: None,
         }
     }
 
@@ -106,15 +108,14 @@ impl<C: Types, T: Transport<C>> Link<C, T> {
         call: Call<C::NodeId>,
         tail: &[&[u8]],
     ) -> io::Result<Reply<C::NodeId>> {
-        let was_unstamped = mem::take(&mut self.is_unstamped);
-        let stamp = if was_unstamped { None } else { self.stamp() };
-        let reply = self.send_with(stamp.as_ref(), &call, tail).await?;
+        let mut since = self.unstamped_since.take().filter(|at| at.elapsed() < UNSTAMPED);
+        let stamp = if since.is_some() { None } else { self.stamp() };
+        let mut reply = self.send_with(stamp.as_ref(), &call, tail).await?;
         if stamp.is_some() && reply.is_too_new() {
-            let reply = self.send_with(None, &call, tail).await?;
-            self.is_unstamped = !matches!(reply, Reply::Failed(_));
-            return Ok(reply);
+            since = Some(C::now());
+            reply = self.send_with(None, &call, tail).await?;
         }
-        self.is_unstamped = was_unstamped && !matches!(reply, Reply::Failed(_));
+        self.unstamped_since = since.filter(|_| !matches!(reply, Reply::Failed(_)));
         Ok(reply)
     }
 

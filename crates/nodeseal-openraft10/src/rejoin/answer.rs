@@ -14,6 +14,9 @@ use crate::network::{Server, answer};
 impl<C: Types> Rejoin<C> {
     /// Answers a request in place of [`Manager::answer`](crate::Manager::answer), until [`Rejoin::done`].
     ///
+    /// It refuses a request that names another cluster, but raises no alert. It takes one that names none, as from a node of
+    /// version 0.2, because it has no members whom it could ask.
+    ///
     /// # Examples
     ///
     /// ```

@@ -157,6 +157,8 @@ async fn majority_remains() {
             *it == MemberRefusal::NoMajority
         });
     }
+    let evicted = call(&leader, |it| it.remove(down, Some(safe::current_key()))).await;
+    expect_refusal(evicted, |it| *it == MemberRefusal::KeyInUse);
     done(call(&leader, |it| it.remove(down, None)).await);
     cluster::set_role(down, Role::Removed);
 }

@@ -17,6 +17,7 @@ use crate::settings::MIB;
 pub fn cases() -> Vec<Case> {
     vec![
         case("submit-through-an-election", without_clients(), through_an_election()),
+        case("submit-past-a-stopped-leader", without_clients(), past_a_stopped_leader()),
         case("submit-without-a-leader", without_clients(), without_a_leader()),
         case("submit-on-a-stopped-node", without_clients(), on_a_stopped_node()),
         case("submit-without-a-majority", without_clients(), without_a_majority()),
@@ -41,6 +42,15 @@ async fn through_an_election() {
     life::order(leader.id, End::Kill, FOREVER);
     pause(millis(10)).await;
     expect_outcome(&follower, secs(20), |it| matches!(it, Written::At(_))).await;
+}
+
+/// The leader cannot hand over, and its server still answers afterward.
+async fn past_a_stopped_leader() {
+    let (leader, follower) = pair().await;
+    inflict(leader.id, Fault::Isolated(Blocks::Calls), FOREVER);
+    leader.ask(secs(10), |it| it.stop()).await;
+    expect_outcome(&follower, secs(20), |it| matches!(it, Written::At(_))).await;
+    life::order(leader.id, End::Kill, Duration::ZERO);
 }
 
 /// The deadline comes amid an attempt to reach the leader, or between two.
