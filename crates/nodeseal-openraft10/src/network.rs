@@ -10,6 +10,8 @@ mod message;
 mod running;
 mod server;
 mod snapshot;
+#[cfg(test)]
+mod test_types;
 mod transport;
 
 use core::fmt;

@@ -196,3 +196,29 @@ impl fmt::Debug for NetworkContext {
         f.debug_struct("NetworkContext").field("encoding", &self.encoding).finish_non_exhaustive()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_members_failure_is_kept_as_a_short_line_until_it_takes_entries() {
+        let context = NetworkContext::without_manager(Seat::default());
+        let page = io::Error::other("502\n".repeat(1000));
+        [2, 3].iter().for_each(|member| context.note_sent(member, Some(&page)));
+        context.note_sent(&3, None);
+        assert_eq!(*context.news.failures(), [("2".to_owned(), "502 ".repeat(FAILURE / 4))].into());
+    }
+
+    #[test]
+    fn a_network_learns_of_purges_and_of_the_stop() {
+        let mut context = NetworkContext::without_manager(Seat::default());
+        let budget = Budget::new(Arc::clone(&context.signals));
+        budget.give_up(5);
+        context.budget = Some(Arc::new(budget));
+        assert_eq!([4, 5].map(|index| context.has_given_up(index)), [true, false]);
+        assert!(!context.has_ended());
+        context.signals.end();
+        assert!(context.has_ended());
+    }
+}

@@ -6,6 +6,8 @@ mod appends;
 mod budget;
 mod shortages;
 mod signals;
+#[cfg(test)]
+mod tests;
 mod turns;
 mod writer;
 

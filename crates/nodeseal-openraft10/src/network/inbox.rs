@@ -137,3 +137,6 @@ impl<C: RaftTypeConfig> Default for Inbox<C> {
         Self { calls: Arc::new(Mutex::new(calls)), unstamped: Unstamped::default() }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -239,3 +239,6 @@ async fn within<C: Types, T>(
 ) -> io::Result<T> {
     C::timeout(limit, work).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
+
+#[cfg(test)]
+mod tests;

@@ -32,7 +32,7 @@ pub(crate) struct Admitted<'a>(&'a Budget, i64);
 pub(crate) struct Work<'a>(&'a Budget);
 
 impl Budget {
-    pub(super) fn new(signals: Arc<Signals>) -> Self {
+    pub(crate) fn new(signals: Arc<Signals>) -> Self {
         let (proposed, given_up, working) = Default::default();
         Self { signals, left: i64::MAX.into(), proposed, given_up, working }
     }

@@ -138,6 +138,13 @@ fn values_come_back_unchanged() {
     assert_eq!(read(unordered.clone()), Ok(unordered));
 }
 
+/// Such a type has another form in a format for people.
+#[test]
+fn an_address_is_hashed_as_postcard_stores_it() {
+    let address = std::net::Ipv4Addr::LOCALHOST;
+    assert_eq!(command(address), command(address.octets()));
+}
+
 #[test]
 fn a_skipped_field_is_not_stored_as_another_value() {
     let written = Skips { a: 0, b: 300 };

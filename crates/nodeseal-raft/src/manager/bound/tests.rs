@@ -54,6 +54,14 @@ fn a_snapshot_that_did_not_fit_is_tried_again_once_there_is_more_room() {
 }
 
 #[test]
+fn free_space_that_cannot_be_seen_holds_no_write_back() {
+    let mut facts = facts(3, [1, 0], 35, Some(0));
+    facts.disk.free = None;
+    let plan = plan(facts);
+    assert!(plan.budget > 1000 * MIB && plan.keep_from == 0);
+}
+
+#[test]
 fn an_engine_that_waits_is_asked_only_for_a_further_purge() {
     let asks = |given_up, is_waiting| {
         let plan = plan(Facts { given_up, is_waiting, ..facts(3, [100, 0], 15, None) });
