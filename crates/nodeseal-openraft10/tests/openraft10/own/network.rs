@@ -2,6 +2,8 @@
 
 mod bare;
 mod elections;
+mod identity;
+mod members;
 mod messages;
 mod released;
 mod restarts;
@@ -14,7 +16,7 @@ use std::time::Duration;
 
 use nodeseal::fs::SimFs;
 use nodeseal::keyring::Way;
-use nodeseal::{Alert, NodeDir, Protector, UnlockKey};
+use nodeseal::{Alert, Keyring, NodeDir, Protector, UnlockKey};
 use nodeseal_openraft10::{MAX_REQUEST, Network, Rejoin, Transport, WithKeys, config, unlock};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{BasicNode, Config, RaftTypeConfig};
@@ -122,16 +124,9 @@ async fn until(holds: impl AsyncFn() -> bool) {
 impl Cluster {
     /// Starts nodes that are no members yet.
     async fn started(count: u64) -> Self {
-        let key = UnlockKey::generate().unwrap();
-        let node = |id| {
-            let node = Node::on(id, &SimFs::new());
-            node.dir.create(Protector::unlock_key(&key), &[]).unwrap();
-            (id, node)
-        };
-        let lines = Arc::new((1..=count).map(|id| (id, Line::default())).collect());
-        let mut cluster =
-            Self { lines, nodes: (1..=count).map(node).collect(), key, config: config() };
+        let mut cluster = Self::empty(count, UnlockKey::generate().unwrap());
         for id in 1..=count {
+            cluster.nodes[&id].dir.create(Protector::unlock_key(&cluster.key), &[]).unwrap();
             cluster.start(id).await;
         }
         cluster
@@ -142,6 +137,13 @@ impl Cluster {
         let cluster = Self::started(count).await;
         cluster.found(count).await;
         cluster
+    }
+
+    /// Returns a cluster of `count` machines, on which no node was created yet.
+    fn empty(count: u64, key: UnlockKey) -> Self {
+        let lines = Arc::new((1..=count).map(|id| (id, Line::default())).collect());
+        let nodes = (1..=count).map(|id| (id, Node::on(id, &SimFs::new()))).collect();
+        Self { lines, nodes, key, config: config() }
     }
 
     /// Makes the first `count` nodes voters, and waits until they are ready.
@@ -158,15 +160,24 @@ impl Cluster {
     }
 
     async fn start(&mut self, id: u64) {
-        let node = self.nodes.get_mut(&id).unwrap();
-        let key = Way::read_saved(self.key.to_text().as_bytes()).unwrap();
-        let keyring = unlock(&node.dir, Some(key)).await.unwrap();
+        self.start_as(id, id).await.unwrap();
+    }
+
+    /// Starts the directory of the machine `at` under the raft id `id`.
+    async fn start_as(&mut self, at: u64, id: u64) -> io::Result<()> {
+        let keyring = self.unlock(at).await;
+        let node = self.nodes.get_mut(&at).unwrap();
         node.rows = Rows::default();
         let (network, rows) = (Network::new(Plug(Arc::clone(&self.lines))), node.rows.clone());
         let config = self.config.clone().into();
-        let manager = Manager::open_with(id, config, network, &node.dir, keyring, rows);
-        let manager = manager.await.unwrap();
+        let manager = Manager::open_with(id, config, network, &node.dir, keyring, rows).await?;
         *self.lines[&id].manager.lock().unwrap() = Some(manager);
+        Ok(())
+    }
+
+    async fn unlock(&self, id: u64) -> Keyring {
+        let key = Way::read_saved(self.key.to_text().as_bytes()).unwrap();
+        unlock(&self.nodes[&id].dir, Some(key)).await.unwrap()
     }
 
     /// The node answers until it has stopped.

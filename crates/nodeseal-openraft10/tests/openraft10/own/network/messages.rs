@@ -1,8 +1,9 @@
 //! Requests that are repeated, misread, too many, or those of the fixture. They are built here from `docs/formats.md`.
 
 use nodeseal::cluster::{Labels, Outcome, Request};
-use nodeseal::store::{Accept, Options};
-use nodeseal_openraft10::{ClusterOutcome, ManagerError};
+use nodeseal::secret::SecretKey;
+use nodeseal::store::{Accept, Change, Options};
+use nodeseal_openraft10::{ClusterOutcome, Invitation, ManagerError, join};
 
 use super::*;
 
@@ -12,14 +13,25 @@ const FAILED: u8 = 0;
 const DONE: u8 = 2;
 const TICKET: u8 = 3;
 const FORWARD: u8 = 7;
+const ERRAND: u8 = 11;
 
-/// Sends a call to the node `to`, and returns the reply's value.
+/// Sends a call to the node `to`, without a stamp, and returns the reply's value.
 async fn ask(cluster: &Cluster, to: u8, call: &[&[u8]]) -> Vec<u8> {
+    send(cluster, to, 1, &[&[to][..], &call.concat()].concat()).await
+}
+
+async fn send(cluster: &Cluster, to: u8, version: u8, rest: &[u8]) -> Vec<u8> {
     static IDS: AtomicU64 = AtomicU64::new(0);
-    let head = [&[1], &IDS.fetch_add(1, SeqCst).to_le_bytes()[..]].concat();
-    let request = [&head[..], &[to], &call.concat()].concat();
-    let reply = cluster.manager(to.into()).answer(&request).await;
-    reply.strip_prefix(&head[..]).unwrap().to_vec()
+    let id = IDS.fetch_add(1, SeqCst).to_le_bytes();
+    let reply = cluster.manager(to.into()).answer(&[&[version], &id[..], rest].concat()).await;
+    reply.strip_prefix(&[&[1], &id[..]].concat()[..]).unwrap().to_vec()
+}
+
+/// Returns the place of the call's tag in a request that has a stamp.
+fn tag_in(request: &[u8]) -> usize {
+    let (_, rest) =
+        postcard::take_from_bytes::<(Vec<&str>, &str, bool, u64)>(&request[HEAD..]).unwrap();
+    request.len() - rest.len()
 }
 
 fn number(value: u64) -> Vec<u8> {
@@ -61,10 +73,65 @@ async fn the_conversation_of_version_1_goes_as_it_was_written_down() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_conversation_of_version_2_goes_as_it_was_written_down() {
+    let key =
+        UnlockKey::from_key(SecretKey::init(|key| key.copy_from_slice(&Vec::from_iter(1..=32))));
+    let (mut cluster, mut reply, mut count) = (Cluster::empty(2, key), Vec::new(), 0);
+    for line in include_str!("../../../data/network-2/conversation.txt").lines() {
+        match line.split_at_checked(1) {
+            Some(("1", seat)) => {
+                let store = cluster.nodes[&1].dir.create(Protector::unlock_key(&cluster.key), &[]);
+                let mut change = Change::new();
+                change.put_meta("raft-seat", &from_hex(seat));
+                store.unwrap().apply(change).unwrap();
+                cluster.start(1).await;
+                cluster.manager(1).maintain().await.unwrap();
+            }
+            Some(("2", seat)) => {
+                let invitation =
+                    Invitation::read(&include_bytes!("../../../data/network-2/invitation.txt")[..]);
+                let store = join(&cluster.nodes[&2].dir, invitation.unwrap(), &[]).unwrap();
+                assert_eq!(store.meta("raft-seat").unwrap().expose(), from_hex(seat));
+                drop(store);
+                cluster.start(2).await;
+            }
+            Some((">", call)) => {
+                let (before, after) = call.split_once('T').unwrap_or((call, ""));
+                let ticket = if call.contains('T') { reply[1..].to_vec() } else { Vec::new() };
+                let request = [from_hex(before), ticket, from_hex(after)].concat();
+                // The stamp and the receiver's id have eight bytes.
+                reply = send(&cluster, request[7], 2, &request).await;
+                while let [1, id @ ..] = &reply[..] {
+                    reply =
+                        send(&cluster, request[7], 2, &[&request[..8], &[1], id].concat()).await;
+                }
+            }
+            Some((kind @ ("<" | "="), value)) => {
+                let found = match (kind, &reply[..]) {
+                    ("=", [ERRAND, _, answer @ ..]) => answer,
+                    (_, whole) => whole,
+                };
+                let expected = from_hex(value);
+                let is_same = if value.ends_with('*') {
+                    found.starts_with(&expected)
+                } else {
+                    found == expected
+                };
+                assert!(is_same, "{line}: {reply:02x?}, {}", String::from_utf8_lossy(&reply));
+                count += 1;
+            }
+            _ => {}
+        }
+    }
+    assert_eq!(count, 15);
+    cluster.manager(2).barrier().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_request_for_another_node_of_another_version_or_too_long_is_refused() {
     let cluster = Cluster::started(1).await;
     let hello = [1, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0];
-    let changed = |at: usize| [&hello[..at], &[2], &hello[at + 1..]].concat();
+    let changed = |at: usize| [&hello[..at], &[3], &hello[at + 1..]].concat();
     let padded = |len: usize| [&hello[..], &vec![0; len - hello.len()]].concat();
     for (request, expected) in [
         (padded(MAX_REQUEST), TICKET),
@@ -109,8 +176,8 @@ async fn a_repeated_key_command_has_no_effect_also_after_an_election_and_a_resta
     let create = Request::create_node(worker.clone(), Labels::new(), None);
     cluster.manager(2).propose("alice", create).await.unwrap();
     let seen = cluster.lines[&1].seen.lock().unwrap().take().unwrap();
-    let seen = Vec::from_iter(seen.into_iter().filter(|it| matches!(it[HEAD + 1], 0 | FORWARD)));
-    assert!(seen.iter().any(|it| it[HEAD + 1] == FORWARD));
+    let seen = Vec::from_iter(seen.into_iter().filter(|it| matches!(it[tag_in(it)], 0 | FORWARD)));
+    assert!(seen.iter().any(|it| it[tag_in(it)] == FORWARD));
     cluster.manager(2).propose("alice", Request::remove_node(worker.clone())).await.unwrap();
 
     let lead = async |cluster: &Cluster, to: u64| {
@@ -137,7 +204,7 @@ async fn a_repeated_key_command_has_no_effect_also_after_an_election_and_a_resta
             cluster.manager(1).answer(request).await;
             // As if the node had forgotten its reply.
             let other_id = [&request[..1], &[round; 8], &request[HEAD..]].concat();
-            let expected = if request[HEAD + 1] == FORWARD { FAILED } else { TICKET };
+            let expected = if request[tag_in(request)] == FORWARD { FAILED } else { TICKET };
             assert_eq!(cluster.manager(1).answer(&other_id).await[HEAD], expected);
         }
         cluster.manager(1).sync().await.unwrap();
