@@ -51,6 +51,7 @@ jobs:
         stages:
           - searches
           - simulation
+          - mixed
           - system docker nemesis manual
           - kernels
           - rustcrypto
