@@ -16,12 +16,11 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use nodeseal::UnlockKey;
 use nodeseal::cluster::{Duty, KeyIntent};
 use nodeseal::id::NodeId;
 use nodeseal::secret::SecretBytes;
 use nodeseal::store::StoreBackup;
-use nodeseal::{Protector, UnlockKey};
-use openraft::BasicNode;
 use serde_json::json;
 
 use cluster::{Cluster, retry};
@@ -41,11 +40,9 @@ async fn main() -> Result {
     println!("the key service is a stand-in inside this process");
     // The operator saves each key before it is used.
     let first = UnlockKey::generate()?;
-    for id in 1..=3 {
-        cluster.create(id, Protector::unlock_key(&first)).await?;
-    }
-    let members = BTreeMap::from([1, 2, 3].map(|id| (id, BasicNode::default())));
-    cluster.peers.node(1)?.manager.raft().initialize(members).await?;
+    cluster.found(1, &first).await?;
+    cluster.join(2).await?;
+    cluster.join(3).await?;
     cluster.put("web", rows["web"].clone()).await?;
     let is_done = cluster.maintain().await?.is_empty();
     fact("first start: three nodes have the row", is_done && all_have(&rows))?;

@@ -4,18 +4,35 @@ use std::path::Path;
 
 use nodeseal::keyring::{FileAnchor, Way};
 use nodeseal::store::VerifiedBackup;
-use nodeseal::{Keyring, NodeDir, Protector, UnlockKey};
-use nodeseal_openraft10::restore_with;
+use nodeseal::{Keyring, NodeDir, UnlockKey};
+use nodeseal_openraft10::{Invitation, found, join, restore_with};
 use openraft::BasicNode;
 
 use crate::Result;
 use crate::rows::{Rows, Types};
 
-/// Makes a founder or a joiner, once in its life.
-pub fn create(dir: &NodeDir, anchor_path: &Path, protector: Protector, tls_key: &[u8]) -> Result {
-    let store = dir.create(protector, &[("tls-key", tls_key)])?;
+/// Makes the first node of a cluster. The nodes that join will call it at `address`.
+pub fn found_node(
+    (id, address): (u64, &str),
+    dir: &NodeDir,
+    anchor_path: &Path,
+    key: &UnlockKey,
+    tls_key: &[u8],
+) -> Result {
     FileAnchor::create(anchor_path)?;
-    dir.enroll(store.keyring(), "key-service")?;
+    found::<Types>(dir, id, BasicNode::new(address), key, &[("tls-key", tls_key)])?;
+    Ok(())
+}
+
+/// Makes any later node.
+pub fn join_node(
+    dir: &NodeDir,
+    anchor_path: &Path,
+    invitation: Invitation,
+    tls_key: &[u8],
+) -> Result {
+    FileAnchor::create(anchor_path)?;
+    join(dir, invitation, &[("tls-key", tls_key)])?;
     Ok(())
 }
 

@@ -1,7 +1,6 @@
 //! The state machine: a map in memory.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::io::{self, Read, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -16,24 +15,7 @@ pub struct Put {
     pub value: Value,
 }
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum Command {
-    Put(Json<Put>),
-    Keys(ClusterCommand),
-}
-
-impl From<ClusterCommand> for Command {
-    fn from(command: ClusterCommand) -> Self {
-        Self::Keys(command)
-    }
-}
-
-// openraft logs commands. `Json` and `ClusterCommand` show only their length.
-impl fmt::Display for Command {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self, f)
-    }
-}
+pub type Command = nodeseal_openraft10::Command<Json<Put>>;
 
 openraft::declare_raft_types!(
     pub Types: D = Command, R = Reply<Option<Value>>, AsyncRuntime = TokioRuntime
@@ -55,7 +37,7 @@ impl Application for Rows {
     type Snapshot = BTreeMap<String, Value>;
 
     fn cluster_command(command: &Command) -> Option<&ClusterCommand> {
-        if let Command::Keys(command) = command { Some(command) } else { None }
+        command.keys()
     }
 
     fn applied(&mut self) -> io::Result<Option<u64>> {
@@ -65,7 +47,7 @@ impl Application for Rows {
     fn apply(&mut self, commands: Vec<(u64, Command)>, _last: u64) -> io::Result<Vec<Self::Reply>> {
         let mut rows = self.lock();
         let replies = commands.into_iter().map(|(_index, command)| match command {
-            Command::Put(put) => rows.insert(put.key.clone(), put.into_inner().value),
+            Command::Own(put) => rows.insert(put.key.clone(), put.into_inner().value),
             Command::Keys(_) => None, // the wrapper keeps these to itself
         });
         Ok(replies.collect())

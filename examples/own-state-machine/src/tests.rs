@@ -4,7 +4,8 @@ use std::path::Path;
 
 use nodeseal::keyring::{Exposed, FileAnchor, Way, WayError};
 use nodeseal::store::Options;
-use nodeseal::{Error, Identity, Keyring, RecoveryKey, Store};
+use nodeseal::{Error, Identity, Keyring, Protector, RecoveryKey, Store};
+use nodeseal_openraft10::CreateError;
 
 use super::*;
 
@@ -18,7 +19,8 @@ async fn a_node_outlasts_an_outage_of_the_service_at_its_creation_and_at_a_start
     let (dir, key) = (tempfile::tempdir()?, UnlockKey::generate()?);
     let cluster = Cluster::new(dir.path().to_owned());
     cluster.service.state().is_down = true;
-    assert!(cluster.create(1, Protector::unlock_key(&key)).await.is_err());
+    let refusal = cluster.found(1, &key).await.err().ok_or("the provider is enrolled")?;
+    assert!(matches!(refusal.downcast_ref(), Some(CreateError::NotEnrolled { .. })));
     cluster.service.state().is_down = false;
     cluster.start(1, Some(&key)).await?;
     assert_eq!(cluster.alerted(), [1]);
@@ -90,10 +92,7 @@ async fn a_node_that_is_restored_on_its_old_machine_needs_a_new_anchor() -> Resu
 
 async fn three_nodes(dir: &Path, key: &UnlockKey) -> Result<Cluster> {
     let cluster = Cluster::new(dir.to_owned());
-    cluster.create(1, Protector::unlock_key(key)).await?;
-    let alone = BTreeMap::from([(1, BasicNode::default())]);
-    cluster.peers.node(1)?.manager.raft().initialize(alone).await?;
-    cluster.maintain().await?;
+    cluster.found(1, key).await?;
     cluster.join(2).await?;
     cluster.join(3).await?;
     Ok(cluster)

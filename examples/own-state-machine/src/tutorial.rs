@@ -4,18 +4,17 @@
 mod network;
 mod rows;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
 use nodeseal::cluster::KeyIntent;
 use nodeseal::keyring::Way;
-use nodeseal::{Identity, NodeDir, Protector, UnlockKey};
-use nodeseal_openraft10::{Json, Network, config, unlock};
+use nodeseal::{Identity, NodeDir, UnlockKey};
+use nodeseal_openraft10::{Json, Network, config, found, join, unlock};
 use openraft::BasicNode;
 
 use network::{Manager, Node, Peers};
-use rows::{Command, Put, Rows};
+use rows::{Command, Put, Rows, Types};
 
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 
@@ -67,31 +66,31 @@ async fn main() -> Result {
 
     // Create the first node. In production, the operator saves `key.to_text()` first.
     let key = UnlockKey::generate()?;
-    node_dir(root, 1)?.create(Protector::unlock_key(&key), &[])?;
+    found::<Types>(&node_dir(root, 1)?, 1, BasicNode::new("node-1:7000"), &key, &[])?;
 
-    // Start it, and found a cluster of one.
+    // Start it. It is a cluster of one.
     start(root, 1, &key, &peers).await?;
     let first = peers.node(1)?.manager;
-    first.raft().initialize(BTreeMap::from([(1, BasicNode::default())])).await?;
-    first.maintain().await?; // runs by itself too, but this waits for the election
 
-    // Write a value. It is encrypted and on disk when `write` returns.
+    // Write a value. It is encrypted and on disk when `submit` returns.
     let put = Put { key: "password".into(), value: "hunter2".into() };
-    first.write(Command::Put(Json::new(&put)?)).await??;
+    first.submit(Command::Own(Json::new(&put)?)).await?;
     println!("node 1 has {}", peers.node(1)?.rows.lock()["password"]);
 
-    // Add two nodes.
-    let record = first.view().lock_record().cloned().ok_or("the cluster is not locked")?;
+    // Add two nodes. "alice" is the operator's name, for the audit files.
     for id in [2, 3] {
-        node_dir(root, id)?.create(Protector::lock_record(&record), &[])?;
+        let invitation = first.invite(id).await?;
+        join(&node_dir(root, id)?, invitation, &[])?;
         start(root, id, &key, &peers).await?;
-        first.raft().add_learner(id, BasicNode::default(), true).await?;
-        wait_for(id, &peers).await?;
+        first.add("alice", id, BasicNode::new(format!("node-{id}:7000"))).await?;
     }
-    first.raft().change_membership(BTreeSet::from([1, 2, 3]), false).await?;
-    println!("node 3 has {}", peers.node(3)?.rows.lock()["password"]);
 
-    // Rotate the unlock key. "alice" is the operator's name, for the audit files.
+    // Any node serves a read, once `barrier` has returned.
+    let third = peers.node(3)?;
+    third.manager.barrier().await?;
+    println!("node 3 has {}", third.rows.lock()["password"]);
+
+    // Rotate the unlock key.
     let new_key = UnlockKey::generate()?;
     first.change_keys("alice", &KeyIntent::rotate(&new_key)).await?;
     println!("pending: {:?}", first.duties().await?);
@@ -102,7 +101,7 @@ async fn main() -> Result {
     println!("every node uses the new key");
 
     // Stop all nodes. A clone of a manager or of its keyring would keep the files locked.
-    drop(first);
+    drop((first, third));
     stop_all(&peers).await?;
 
     // Only the new key starts them again.
@@ -112,7 +111,7 @@ async fn main() -> Result {
     for id in 1..=3 {
         start(root, id, &new_key, &peers).await?;
     }
-    wait_for(3, &peers).await?;
+    peers.node(3)?.manager.barrier().await?;
     assert_eq!(peers.node(3)?.rows.lock()["password"], "hunter2");
     println!("after the reboot, node 3 still has the value");
 

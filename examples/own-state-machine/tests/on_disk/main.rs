@@ -49,7 +49,7 @@ async fn start(dir: &NodeDir, path: &Path, key: &UnlockKey) -> Result<(Manager, 
 
 async fn put(manager: &Manager, n: usize) {
     let put = Put { key: format!("tenant/{n:09}"), value: json!(format!("private {n:092}")) };
-    manager.write(Command::Put(Json::new(&put).unwrap())).await.unwrap().unwrap();
+    manager.write(Command::Own(Json::new(&put).unwrap())).await.unwrap().unwrap();
 }
 
 /// Returns the longest write during a leak and its maintenance.

@@ -69,7 +69,7 @@ impl Application for Table {
     type Snapshot = (ReadTransaction, RowKeys);
 
     fn cluster_command(command: &Command) -> Option<&ClusterCommand> {
-        if let Command::Keys(command) = command { Some(command) } else { None }
+        command.keys()
     }
 
     fn applied(&mut self) -> io::Result<Option<u64>> {
@@ -80,7 +80,7 @@ impl Application for Table {
         let replies = vec![None; commands.len()];
         let written = self.write(false, last, |rows| {
             for (_index, command) in commands {
-                let Command::Put(put) = command else { continue };
+                let Command::Own(put) = command else { continue };
                 let sealed = self.keys.seal("rows", &put.key, &serde_json::to_vec(&put.value)?)?;
                 rows.insert(&*put.key, &*sealed)?;
             }

@@ -54,7 +54,7 @@ async fn until(holds: impl AsyncFn() -> bool) {
 
 /// Writes on whichever node leads.
 async fn put(nodes: &[Node], key: &str, value: &str) {
-    let put = Command::Put(Json::new(&Put { key: key.into(), value: value.into() }).unwrap());
+    let put = Command::Own(Json::new(&Put { key: key.into(), value: value.into() }).unwrap());
     until(async || {
         let leader = nodes.iter().find(|node| node.manager.raft().is_leader()).unwrap_or(&nodes[0]);
         leader.manager.write(put.clone()).await.unwrap().is_ok()
