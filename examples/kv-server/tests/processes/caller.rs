@@ -83,13 +83,35 @@ impl Caller {
         }
     }
 
+    /// Returns the start of a request to node 1, as its cluster's nodes write it. The id is no secret: a refusal names it.
+    fn head(&mut self) -> Vec<u8> {
+        let head =
+            |id: &str| postcard::to_stdvec(&(2_u8, [0_u8; 8], vec![id], "1", false, 1_u8)).unwrap();
+        let mut id = None;
+        crate::until(|| {
+            let reply = self.exchange(&[head("other"), vec![0]].concat()).unwrap();
+            let is_id = |word: &&str| word.len() == 32;
+            id = String::from_utf8_lossy(&reply).split([' ', ':']).find(is_id).map(str::to_owned);
+            id.is_some()
+        });
+        head(&id.unwrap())
+    }
+
+    /// Returns the request that forwards a key command to node 1, with a valid ticket.
+    pub(crate) fn forwarding(&mut self, command: &[u8]) -> Vec<u8> {
+        let head = self.head();
+        let ticket = self.exchange(&[&head[..], &[0]].concat()).unwrap();
+        assert_eq!(ticket[9], 3);
+        [&head[..], &[7], &ticket[10..], command].concat()
+    }
+
     /// Forwards a key command to node 1, and returns `false` if that has failed.
     pub(crate) fn forward(&mut self, command: &[u8]) -> bool {
-        let ticket = self.exchange(HELLO).unwrap().split_off(10);
-        let mut reply = self.exchange(&[&HELLO[..10], &[7], &ticket, command].concat()).unwrap();
+        let (head, request) = (self.head(), self.forwarding(command));
+        let mut reply = self.exchange(&request).unwrap();
         // The node is still working.
         while reply[9] == 1 {
-            reply = self.exchange(&[&HELLO[..10], &reply[9..]].concat()).unwrap();
+            reply = self.exchange(&[&head, &reply[9..]].concat()).unwrap();
         }
         reply[9] != 0
     }

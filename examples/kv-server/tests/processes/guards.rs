@@ -125,9 +125,8 @@ fn neither_a_client_nor_an_operator_can_send_a_key_command() {
     let (before, key) = (lock_version(&cluster), UnlockKey::generate().unwrap());
     let request = ClusterRequest::set_lock(LockRecord::locked(1, &key));
     let command = ClusterCommand::new("thief", request).unwrap();
-    // The third variant is `Keys` of the log's commands, and the eighth is `Forward` of a node's calls.
-    let ticket = cluster.as_peer(1, 1).exchange(HELLO).unwrap().split_off(10);
-    let forward = [&HELLO[..10], &[7], &ticket, command.encoded()].concat();
+    // The third variant is `Keys` of the log's commands.
+    let forward = cluster.as_peer(1, 1).forwarding(command.encoded());
     let frames = [postcard::to_stdvec(&(2_u8, command)).unwrap(), vec![2, 3, 1, 2, 3], forward];
     for (name, frame) in
         ["web", "alice"].iter().flat_map(|name| frames.iter().map(move |it| (name, it)))
