@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use futures_util::future::BoxFuture;
+use nodeseal::NodeDir;
 use nodeseal::secret::SecretBytes;
 use nodeseal_raft::one_line;
 use openraft::RaftTypeConfig;
@@ -81,7 +82,7 @@ pub(crate) struct About {
 }
 
 /// The adapter's network, without the type of its transport. A node of an earlier release is an error of the kind `Unsupported`,
-/// and one that gives no reply is `NotConnected`.
+/// one that gives no reply is `NotConnected`, and [`removed`] is `PermissionDenied`.
 pub(crate) trait Courier<C: RaftTypeConfig>: Send + Sync {
     /// Returns `true` if the node stamps its requests.
     fn probe(&self, to: Member<C>) -> BoxFuture<'_, io::Result<bool>>;
@@ -97,11 +98,11 @@ pub(crate) trait Courier<C: RaftTypeConfig>: Send + Sync {
 
 /// A manager as the receiver of errands, without its types.
 pub(crate) trait Desk: Send + Sync {
-    /// A caller that `is_removed` may only finish its own removal.
+    /// `removed` is the caller's raft id, if that node was removed. It may then only finish its own removal.
     fn serve(
         self: Arc<Self>,
         errand: SecretBytes,
-        is_removed: bool,
+        removed: Option<String>,
     ) -> BoxFuture<'static, io::Result<Vec<u8>>>;
 
     /// Asks all other members, and returns `true` as soon as one sends no stamps.
@@ -115,6 +116,8 @@ pub(crate) struct Errands<C: RaftTypeConfig> {
     /// A clone of the manager, which has no desk of its own.
     pub(crate) desk: Option<Arc<dyn Desk>>,
     pub(crate) replies: Replies<C::R>,
+    /// It is missing without the maintenance.
+    pub(crate) dir: Option<NodeDir>,
 }
 
 impl<C: RaftTypeConfig> Clone for Errands<C> {
@@ -123,16 +126,18 @@ impl<C: RaftTypeConfig> Clone for Errands<C> {
             courier: self.courier.clone(),
             desk: self.desk.clone(),
             replies: self.replies.clone(),
+            dir: self.dir.clone(),
         }
     }
 }
 
 impl<C: RaftTypeConfig> Default for Errands<C> {
     fn default() -> Self {
-        Self { courier: None, desk: None, replies: Replies::default() }
+        Self { courier: None, desk: None, replies: Replies::default(), dir: None }
     }
 }
 
+/// Returns the refusal of a former member. Its caller knows it by the text, so never change that.
 pub(crate) fn removed() -> io::Error {
-    io::Error::other("the calling node was removed from the cluster")
+    io::Error::new(io::ErrorKind::PermissionDenied, "the calling node was removed from the cluster")
 }

@@ -122,13 +122,6 @@ impl<E> Manager<E> {
         &self.replica
     }
 
-    /// Returns the setting of [`NodeDir::migrating`](nodeseal::NodeDir::migrating). It is public for the adapters.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn is_migrating(&self) -> bool {
-        self.is_migrating
-    }
-
     /// Returns the node's keyring. A clone keeps the key file locked.
     #[must_use]
     pub fn keyring(&self) -> &Keyring {

@@ -168,8 +168,8 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     /// in the log's encoding, and for one of about 1 MiB or more. The inner error is openraft's, and may name the leader.
     ///
     /// Fails with `TimedOut` at the [deadline](Manager::with_deadline), around
-    /// [`ManagerError::OutcomeUnknown`](crate::ManagerError::OutcomeUnknown). The command may still be applied, so read the state
-    /// before you repeat it.
+    /// [`ManagerError::OutcomeUnknown`](crate::ManagerError::OutcomeUnknown). The command may still be applied, even after a
+    /// read has missed it, so repeat it only if applying it twice does no harm.
     pub async fn write<R>(
         &self,
         command: C::D,

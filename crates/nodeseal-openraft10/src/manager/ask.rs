@@ -27,8 +27,8 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     ///
     /// # Errors
     ///
-    /// Fails with [`ManagerError::Failed`] if this node has stopped, and with [`ManagerError::OutcomeUnknown`] at the
-    /// [deadline](Manager::with_deadline), as without a majority. Either way, do not serve the read.
+    /// Fails with [`ManagerError::Failed`] if this node has stopped or was removed. At the [deadline](Manager::with_deadline), as
+    /// without a majority, that error has the kind `TimedOut`. After any error, do not serve the read.
     ///
     /// # Examples
     ///
@@ -47,7 +47,13 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
                 caught_up => Ok(caught_up.map(drop)?),
             }
         };
-        self.shared.in_time(Box::pin(barrier)).await
+        self.shared.in_time(Box::pin(barrier)).await.map_err(|error| match error {
+            ManagerError::OutcomeUnknown => {
+                let why = "this node has not caught up in time: there is no leader or no majority, or the node is behind";
+                io::Error::new(io::ErrorKind::TimedOut, why).into()
+            }
+            error => error,
+        })
     }
 
     /// Like [`Manager::barrier`], without a deadline or a fallback. Returns the index that it has applied.
@@ -75,9 +81,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
                 let may_lead = leader.as_ref() == Some(&to.0);
                 answer = match C::timeout(ATTEMPT, self.ask(to, errand)).await {
                     Ok(Ok(answer)) => answer,
-                    Ok(Err(error)) if may_lead && error.kind() == io::ErrorKind::Unsupported => {
-                        return Err(error);
-                    }
+                    Ok(Err(error)) if may_lead && is_final(&error) => return Err(error),
                     _ => Answer::Later,
                 };
             }
@@ -135,4 +139,9 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         others.sort_by_key(|(id, _)| Some(id) != now.current_leader.as_ref());
         others
     }
+}
+
+/// Returns `true` if the leader would fail a repetition too: it runs an earlier release, or has removed this node.
+pub(super) fn is_final(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::Unsupported | io::ErrorKind::PermissionDenied)
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, ready};
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use nodeseal::NodeDir;
 use nodeseal::secret::SecretBytes;
 use nodeseal_raft::address;
 use nodeseal_raft::manager::Consensus;
@@ -25,7 +26,12 @@ const APPLYING: Duration = Duration::from_secs(1);
 
 impl<C: ClusterTypes, F: Forward<C> + Clone + 'static, S: RaftStateMachine<C>> Manager<C, F, S> {
     /// Takes what the adapter's network has left, and initializes the cluster of a founder.
-    pub(super) async fn seated(mut self, bound: Option<Box<dyn Any + Send>>) -> io::Result<Self> {
+    pub(super) async fn seated(
+        mut self,
+        bound: Option<Box<dyn Any + Send>>,
+        dir: &NodeDir,
+    ) -> io::Result<Self> {
+        self.errands.dir = Some(dir.clone());
         self.errands.courier =
             bound.and_then(|it| it.downcast::<Arc<dyn Courier<C>>>().ok()).map(|it| *it);
         let (raft, stored) = (self.raft(), self.standing().seat().founds.as_ref());
@@ -48,11 +54,15 @@ impl<C: ClusterTypes, F: Forward<C> + 'static, S: RaftStateMachine<C>> Desk for 
     fn serve(
         self: Arc<Self>,
         bytes: SecretBytes,
-        is_removed: bool,
+        former: Option<String>,
     ) -> BoxFuture<'static, io::Result<Vec<u8>>> {
         Box::pin(async move {
+            let is_allowed = |errand: &Errand<C::NodeId>| {
+                let is_own = |caller| matches!(errand, Errand::Remove { id, .. } if id.to_string() == caller);
+                former.as_deref().is_none_or(is_own)
+            };
             let answer = match postcard::take_from_bytes(bytes.expose()) {
-                Ok((errand, _)) if is_removed && !matches!(errand, Errand::Remove { .. }) => {
+                Ok((errand, _)) if !is_allowed(&errand) => {
                     return Err(removed());
                 }
                 Ok((errand, rest)) => self.attend(errand, rest).await?,

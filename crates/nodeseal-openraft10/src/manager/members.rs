@@ -3,8 +3,8 @@
 use std::io;
 use std::time::Duration;
 
-use nodeseal::LockRecord;
 use nodeseal::cluster::Cluster;
+use nodeseal::{LockRecord, NodeDir};
 use nodeseal_raft::manager::{Consensus, Members};
 use nodeseal_raft::{address, one_line};
 use openraft::LogIdOptionExt;
@@ -202,7 +202,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         call: impl Future<Output = Result<T, MemberError>>,
     ) -> Result<T, MemberError> {
         self.courier().map_err(refusal_or_failure)?;
-        if self.shared.is_migrating() {
+        if self.errands.dir.as_ref().is_some_and(NodeDir::is_migrating) {
             return Err(MemberRefusal::Migrating.into());
         } else if !Cluster::can_record(&id.to_string()) {
             return Err(MemberRefusal::InvalidId.into());

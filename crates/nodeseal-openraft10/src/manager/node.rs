@@ -184,7 +184,7 @@ where
         let raft = raft.map_err(io::Error::other)?;
         let manager = Self::bare(raft.clone(), replica, network);
         #[cfg(feature = "network")]
-        let manager = manager.seated(bound).await?;
+        let manager = manager.seated(bound, dir).await?;
         let mut manager = manager;
         let shut_down = async move { drop(raft.shutdown().await) };
         drop(C::spawn(manager.shared.maintenance(dir.clone(), shut_down)));
@@ -222,8 +222,8 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     /// in the log's encoding, and for one of about 1 MiB or more. The inner error is openraft's, and may name the leader.
     ///
     /// Fails with `TimedOut` at the [deadline](Manager::with_deadline), around
-    /// [`ManagerError::OutcomeUnknown`](crate::ManagerError::OutcomeUnknown). The command may still be applied, so read the state
-    /// before you repeat it.
+    /// [`ManagerError::OutcomeUnknown`](crate::ManagerError::OutcomeUnknown). The command may still be applied, even after a
+    /// read has missed it, so repeat it only if applying it twice does no harm.
     pub async fn write<R>(
         &self,
         command: C::D,

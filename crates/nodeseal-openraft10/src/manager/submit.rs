@@ -11,7 +11,7 @@ use openraft::errors::{ClientWriteError, RaftError};
 use openraft::storage::RaftStateMachine;
 use openraft::type_config::TypeConfigExt;
 
-use super::ask::PAUSE;
+use super::ask::{PAUSE, is_final};
 use super::{ClusterTypes, Forward, Manager};
 use crate::Types;
 use crate::errand::{Answer, Errand, Member};
@@ -65,7 +65,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     ///
     /// # Errors
     ///
-    /// Returns a [`SubmitError`], which says whether the command was written. A node that has stopped fails at once.
+    /// Returns a [`SubmitError`], which says whether the command was written. A node that has stopped or was removed fails at once.
     ///
     /// # Examples
     ///
@@ -180,6 +180,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
                 error.kind(),
                 format!("write on the leader, node {id}, because {error}"),
             )),
+            Err(error) if is_final(&error) => Err(error),
             Err(error) => {
                 progress.hindrance = Some(format!("node {id}: {error}"));
                 Ok(Attempt::Not)

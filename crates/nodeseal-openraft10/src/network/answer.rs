@@ -129,12 +129,15 @@ impl<C: Types, S: Server<C>> Receiver<C, S> {
         tail: &[u8],
     ) -> io::Result<Work<C::NodeId>> {
         let to_id = |id: Option<_>| id.map(to_log_id::<C>).transpose();
-        let is_removed = || stamp.as_ref().is_some_and(|it| self.node.has_removed(&it.from));
+        let former =
+            || stamp.as_ref().map(|it| it.from.clone()).filter(|id| self.node.has_removed(id));
         let keep = self.keeper();
         Ok(match call {
             Call::Wait(_) | Call::Part { .. } => return Err(invalid("a part holds another part")),
             // Or it would report its keys again, and every later key change would wait for it.
-            Call::Hello | Call::Prepare | Call::Sync | Call::Forward { .. } if is_removed() => {
+            Call::Hello | Call::Prepare | Call::Sync | Call::Forward { .. }
+                if former().is_some() =>
+            {
                 return Err(removed());
             }
             // The caller then sends its command later.
@@ -179,7 +182,7 @@ impl<C: Types, S: Server<C>> Receiver<C, S> {
                 ticket.map_or(Ok(()), |ticket| self.use_up(ticket))?;
                 let desk =
                     self.node.desk().ok_or_else(|| io::Error::other("the node is rejoining"))?;
-                desk.serve(tail.into(), is_removed()).map_ok(Reply::Errand).boxed()
+                desk.serve(tail.into(), former()).map_ok(Reply::Errand).boxed()
             }
             Call::Begin { of } => {
                 let meta = to_meta::<C>(self.context.decode_meta(tail)?)?;

@@ -11,7 +11,7 @@ use super::link::Link;
 use super::message::{Call, Reply, unexpected};
 use super::transport::Transport;
 use crate::Types;
-use crate::errand::{Courier, Member};
+use crate::errand::{Courier, Member, removed};
 
 /// The most links that are kept. Beyond that, the oldest is dropped.
 const IDLE: usize = 64;
@@ -104,6 +104,7 @@ async fn ask<C: Types, T: Transport<C>>(
             );
             Err(io::Error::new(io::ErrorKind::Unsupported, why))
         }
+        Reply::Failed(why) if why == removed().to_string() => Err(removed()),
         reply => reply.unless_failed(),
     }
 }

@@ -3,12 +3,16 @@
 
 use std::sync::Mutex;
 
+use nodeseal_raft::NetworkContext;
+use nodeseal_raft::seat::Seat;
 use openraft::BasicNode;
 use tokio::time::{Instant, sleep};
 
+use super::super::courier::Pool;
 use super::super::message::head;
 use super::super::test_types::Plain;
 use super::*;
+use crate::errand::Courier;
 
 #[derive(Default)]
 struct Route {
@@ -157,4 +161,53 @@ async fn only_a_call_with_another_deadline_waits_for_a_node_that_never_finishes(
         let mut line = Line::on(Route { latency, works_until, ..Route::default() });
         assert_eq!(line.0.ask(call, &[]).await.is_ok(), passes);
     }
+}
+
+/// A node of the last release, which knows neither a stamp nor a probe. It has the id 2.
+#[derive(Default)]
+struct Released(Mutex<Vec<u8>>);
+
+impl Transport<Plain> for Released {
+    type Connection = ();
+
+    async fn connect(&self, _: &u64, _: &BasicNode) -> io::Result<()> {
+        Ok(())
+    }
+
+    async fn call(&self, (): &mut (), request: &[u8]) -> io::Result<Vec<u8>> {
+        self.0.lock().unwrap().push(request[0]);
+        let reply = match (request[0], request[9], request[10]) {
+            (1, 2, 0) => Reply::<u64>::Ticket(7),
+            (1, _, 0) => Reply::Failed("this is node 2".to_owned()),
+            _ => Reply::Failed(
+                "the message is damaged, or needs a later version of nodeseal".to_owned(),
+            ),
+        };
+        head(u64::from_le_bytes(request[1..9].try_into().unwrap()), &reply)
+    }
+}
+
+fn standing() -> Standing {
+    let seat = Seat { clusters: vec!["c1".to_owned()], ..Seat::default() };
+    let standing = NetworkContext::without_manager(seat).standing().clone();
+    standing.begin("1".to_owned());
+    standing
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_of_the_last_release_gets_no_stamp_until_it_may_have_been_upgraded() {
+    let node = Arc::new(Released::default());
+    let mut link = Link::<Plain, _>::new(Arc::clone(&node), (2, BasicNode::default()), standing());
+    for pause in [Duration::ZERO, UNSTAMPED / 2, UNSTAMPED] {
+        sleep(pause).await;
+        link.ask(Call::Hello, &[]).await.unwrap();
+    }
+    assert_eq!(*node.0.lock().unwrap(), [2, 1, 1, 2, 1], "the versions of the requests");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_of_the_last_release_answers_a_probe_only_under_its_own_id() {
+    let pool = Pool::<Plain, _>::new(Arc::new(Released::default()), standing());
+    assert!(!pool.probe((2, BasicNode::default())).await.unwrap());
+    assert!(pool.probe((3, BasicNode::default())).await.is_err());
 }

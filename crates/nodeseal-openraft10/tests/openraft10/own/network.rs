@@ -52,8 +52,10 @@ struct Plug(Arc<BTreeMap<u64, Line>>);
 impl<C: RaftTypeConfig<NodeId = u64>> Transport<C> for Plug {
     type Connection = u64;
 
-    async fn connect(&self, id: &u64, _: &C::Node) -> io::Result<u64> {
-        Ok(*id)
+    /// Each node has its own line, unless its address names another.
+    async fn connect(&self, id: &u64, node: &C::Node) -> io::Result<u64> {
+        let named = |line: &&u64| format!("{node:?}").contains(&format!("line {line}"));
+        Ok(*self.0.keys().find(named).unwrap_or(id))
     }
 
     async fn call(&self, to: &mut u64, request: &[u8]) -> io::Result<Vec<u8>> {

@@ -4,8 +4,8 @@ use nodeseal::cluster::{KeyIntent, Request};
 use nodeseal::keyring::Location;
 use nodeseal::{Error, Identity};
 use nodeseal_openraft10::{
-    ClusterCommand, CreateError, Invitation, MemberError, MemberRefusal, Removal, SubmitError,
-    found, join,
+    ClusterCommand, CreateError, Invitation, ManagerError, MemberError, MemberRefusal, Removal,
+    SubmitError, found, join,
 };
 
 use super::super::rows::{Command, scratch};
@@ -76,15 +76,45 @@ async fn a_name_is_free_once_its_member_is_removed_and_a_repeated_removal_spares
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_member_is_not_moved_to_a_node_of_another_name() {
+    let mut cluster = Cluster::founded(4).await;
+    for id in [2, 3] {
+        cluster.join(id).await.unwrap();
+    }
+    cluster.stop(3).await;
+    // It has a log and the member's raft id, but knows no cluster, so it refuses nobody.
+    let stranger = cluster.nodes.get_mut(&4).unwrap();
+    stranger.dir.create(Protector::unlock_key(&cluster.key), &[]).unwrap();
+    stranger.dir = stranger.dir.clone().migrating(true);
+    cluster.lines[&3].is_cut.store(true, SeqCst);
+    cluster.start_as(4, 3).await.unwrap();
+    let stranger = cluster.manager(3);
+    stranger.raft().initialize(BTreeMap::from([(3, BasicNode::default())])).await.unwrap();
+    stranger.barrier().await.unwrap();
+    *cluster.lines[&4].manager.lock().unwrap() = Some(stranger);
+    let moved = cluster.manager(1).move_to(3, BasicNode::new("line 4")).await;
+    assert!(matches!(refusal(moved), MemberRefusal::Unreachable(why) if why.contains("m4")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_removed_node_that_still_runs_does_not_hold_up_a_key_change() {
     let mut cluster = Cluster::founded(2).await;
     cluster.join(2).await.unwrap();
-    let (first, removed) =
-        (cluster.manager(1), cluster.manager(2).with_deadline(Duration::from_secs(1)));
+    let (first, removed) = (cluster.manager(1), cluster.manager(2));
     first.remove("alice", 2, Removal::default()).await.unwrap();
     let back = Request::create_node("m2".parse().unwrap(), Default::default(), None);
-    assert!(removed.propose("mallory", back).await.is_err());
-    assert!(matches!(removed.submit(add("row")).await, Err(SubmitError::NotWritten(_))));
+    assert!(
+        removed
+            .clone()
+            .with_deadline(Duration::from_secs(1))
+            .propose("mallory", back)
+            .await
+            .is_err()
+    );
+    let Err(SubmitError::NotWritten(why)) = removed.submit(add("row")).await else { panic!() };
+    assert_eq!(why.kind(), io::ErrorKind::PermissionDenied);
+    let Err(ManagerError::Failed(why)) = removed.barrier().await else { panic!() };
+    assert_eq!(why.kind(), io::ErrorKind::PermissionDenied);
     let key = UnlockKey::generate().unwrap();
     for intent in [KeyIntent::rotate(&key), KeyIntent::confirm(&key)] {
         first.change_keys("alice", &intent).await.unwrap();
