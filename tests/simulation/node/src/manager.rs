@@ -44,6 +44,8 @@ pub struct Status {
     pub purged: Option<u64>,
     pub members: Vec<Id>,
     pub voters: Vec<Id>,
+    /// There are two sets of voters.
+    pub is_joint: bool,
 }
 
 /// One of openraft's own calls. The text is an address.
@@ -203,6 +205,7 @@ impl Manager for Running {
             purged: metrics.purged.as_ref().map(|id| id.index),
             members: metrics.membership_config.nodes().map(|(id, _)| *id).collect(),
             voters: metrics.membership_config.voter_ids().collect(),
+            is_joint: metrics.membership_config.membership().get_joint_config().len() > 1,
         }
     }
 

@@ -2,16 +2,17 @@
 
 use std::fmt::Debug;
 
-use node::{Id, Manager, Task};
+use node::{Id, Manager, MemberChange, Task};
 use nodeseal_openraft10::{MemberError, MemberRefusal};
 
 use super::script::{LEAK, expect, expect_always, nodes, prepare, settle, stop, write};
 use super::{Case, case};
 use crate::cluster::{self, Role, Running, with_node};
-use crate::life::{self, Origin};
+use crate::event::{Fault, inflict};
+use crate::life::{self, End, Origin};
 use crate::network::LOCAL;
 use crate::operator::{self, Procedure, Sequel, members, safe};
-use crate::runtime::secs;
+use crate::runtime::{millis, pause, secs};
 use crate::settings::{Founding, Settings};
 
 pub fn cases() -> Vec<Case> {
@@ -24,6 +25,11 @@ pub fn cases() -> Vec<Case> {
         case("members-outdated-invitation", nodes(3), outdated_invitation()),
         case("members-majority-remains", nodes(3), majority_remains()),
         case("members-two-removals-at-once", nodes(4), two_removals_at_once()),
+        case(
+            "members-removal-after-an-interrupted-one",
+            nodes(4),
+            removal_after_an_interrupted_one(),
+        ),
         case("members-remove-oneself", nodes(5), remove_oneself()),
         case("members-removal-ends-a-leak", nodes(3), removal_ends_a_leak()),
     ]
@@ -176,6 +182,29 @@ async fn two_removals_at_once() {
     cluster::set_role(removed, Role::Removed);
     expect_refusal(refused, |it| *it == MemberRefusal::NoMajority);
     write(0, 10).await;
+}
+
+/// The old set of voters would have a majority without the second node, but openraft continues from the new one.
+async fn removal_after_an_interrupted_one() {
+    let leader = settle().await;
+    let [down, second, first] = cluster::followers()[..] else {
+        unreachable!("there are four nodes")
+    };
+    stop(down).await;
+    cluster::set_role(first, Role::Leaving);
+    // Its first entry is written, and nobody is left to write the second.
+    inflict(second, Fault::DiskSlow { delay: millis(200) }, secs(1));
+    leader.ask(millis(50), |it| it.change_members(MemberChange::Remove(first))).await;
+    life::order(leader.id, End::Kill, secs(1));
+    let old = leader.id;
+    drop(leader);
+    pause(secs(10)).await;
+    let leader = cluster::started(old).await;
+    ensure!(leader.manager.status().is_joint, Setup, "the removal has left no joint membership");
+    let refused = call(&leader, |it| it.remove(second, None)).await;
+    expect_refusal(refused, |it| *it == MemberRefusal::NoMajority);
+    done(call(&leader, |it| it.remove(first, None)).await);
+    cluster::set_role(first, Role::Removed);
 }
 
 async fn remove_oneself() {
