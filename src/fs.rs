@@ -23,6 +23,9 @@ mod at;
 mod cache;
 mod cause;
 mod closing;
+#[cfg(unix)]
+#[doc(hidden)]
+pub mod key_place;
 mod lenient;
 mod litter;
 #[cfg(unix)]

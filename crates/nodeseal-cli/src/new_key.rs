@@ -1,6 +1,5 @@
 //! Handing over a new key. Nothing may be locked with it until this has succeeded.
 
-mod home;
 mod output;
 mod receiver;
 
@@ -8,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::{fs, io};
 
+pub(crate) use nodeseal::fs::key_place::Home;
 use nodeseal::secret::SecretBytes;
 
 use crate::fail::{Failure, Result};
 use crate::stdio;
-pub(crate) use home::Home;
 
 /// The number of bytes that a reader may leave: the newline.
 const SPARE: u64 = 1;
@@ -72,9 +71,14 @@ impl<'a> Target<'a> {
         }
     }
 
+    /// Refuses a place inside the directory that the key protects.
+    pub(crate) fn check(self, home: Home<'_>) -> Result<()> {
+        self.file().map_or(Ok(()), |file| home.check(&file).map_err(Failure::Refused))
+    }
+
     /// Hands over the text of a key that is to protect `home`.
     pub(crate) fn save(self, key: &str, home: Home<'_>) -> Result<()> {
-        home.check(self)?;
+        self.check(home)?;
         self.write(key)
     }
 

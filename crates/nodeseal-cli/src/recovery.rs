@@ -106,7 +106,7 @@ pub(crate) fn run(command: Recovery) -> Result<ExitCode> {
         }
         Recovery::Split { key, threshold, shares, to } => {
             let split = key.read()?.split(threshold, shares)?;
-            Home::AnyStore.check(Target::File(&to.join("share-1.txt")))?;
+            Target::File(&to.join("share-1.txt")).check(Home::AnyStore)?;
             RealFs::default().create_dir_all(&to).map_err(Failure::io(&to))?;
             let mut written = Vec::new();
             for share in split {

@@ -4,11 +4,12 @@ mod input;
 mod phrase;
 
 use core::fmt::Display;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
+
+use nodeseal::fs::key_place;
 
 use crate::fail::{Failure, Result};
 use crate::shown::{Shown, in_json};
@@ -16,13 +17,6 @@ pub(crate) use input::{
     bounded, card, is_stdin, key, new_unlock_key, payload, secret, terminal, unlock_key,
 };
 pub(crate) use phrase::{as_passphrase, key_or_passphrase, new_passphrase, passphrase, pin};
-
-fn parent_dir(path: &Path) -> &Path {
-    match path.parent() {
-        Some(dir) if !dir.as_os_str().is_empty() => dir,
-        _ => Path::new("."),
-    }
-}
 
 /// Writes to standard output.
 pub(crate) fn write_out(bytes: &[u8]) -> Result<()> {
@@ -34,24 +28,13 @@ pub(crate) fn write_out(bytes: &[u8]) -> Result<()> {
 
 /// Creates a file (0600) durably. Fails if it exists, and removes it if the write fails.
 pub(crate) fn write_new(path: &Path, parts: &[&[u8]]) -> Result<()> {
-    let mut options = File::options();
-    let mut file =
-        options.write(true).create_new(true).mode(0o600).open(path).map_err(Failure::io(path))?;
-    let written = parts
-        .iter()
-        .try_for_each(|part| file.write_all(part))
-        .and_then(|()| file.sync_all())
-        .and_then(|()| File::open(parent_dir(path))?.sync_all());
-    written.map_err(|error| {
-        // Do not leave a partial file behind.
-        let _ = fs::remove_file(path);
-        Failure::Io(path.to_owned(), error)
-    })
+    key_place::write_new(path, parts).map_err(Failure::io(path))
 }
 
 /// Makes an existing file and its name durable.
 pub(crate) fn sync(path: &Path) -> io::Result<()> {
-    [path, parent_dir(path)].into_iter().try_for_each(|path| File::open(path)?.sync_all())
+    let dir = path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    [path, dir].into_iter().try_for_each(|path| File::open(path)?.sync_all())
 }
 
 /// Writes public facts as JSON to standard output.

@@ -119,7 +119,7 @@ impl Begun {
 
     /// Marks the store as unfinished, and returns an unlock key that `target` has saved.
     fn key_for(&self, target: Option<Target<'_>>) -> Result<Option<UnlockKey>> {
-        target.map_or(Ok(()), |target| Home::Dir(&self.files.dir).check(target))?;
+        target.map_or(Ok(()), |target| target.check(Home::Dir(&self.files.dir)))?;
         if let Some(Target::File(file)) = target {
             return self.key_in(file).map(Some);
         }

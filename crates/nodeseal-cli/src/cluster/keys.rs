@@ -218,7 +218,7 @@ fn with_new_key(
     let key = UnlockKey::generate()?;
     let intent = intent(&key);
     session.check(&intent)?;
-    Home::Dir(session.dir()).check(to)?;
+    to.check(Home::Dir(session.dir()))?;
     let taken =
         if let Target::File(file) = to { Some(file).filter(|it| it.is_file()) } else { None };
     let found = taken.and_then(|file| stdio::unlock_key(file).ok());

@@ -73,7 +73,7 @@ pub(super) fn run(command: &Command) -> Result<ExitCode> {
         if plan.steps.iter().any(|step| matches!(step, Step::Lock | Step::ReplaceUnlockKey)) {
             // Fail before an earlier step changes anything.
             let to = required(to)?;
-            Home::Dir(&data.data_dir).check(to)?;
+            to.check(Home::Dir(&data.data_dir))?;
             if let Target::File(to) = to
                 && to.symlink_metadata().is_ok()
             {

@@ -70,7 +70,7 @@ pub(crate) fn run(of: &Changing, what: What, to: Option<&NewKey>) -> Result<Exit
     let target = made
         .map(|to| Target::of(file, to.new_unlock_key_command.as_deref()).unwrap_or(Target::Output));
     if let Some(kept) = target.or(given.filter(|it| *it != Path::new("-")).map(Target::File)) {
-        Home::Dir(&of.state.state_dir).check(kept)?;
+        kept.check(Home::Dir(&of.state.state_dir))?;
     }
     if let Some(Target::File(file)) = target
         && file.symlink_metadata().is_ok()
