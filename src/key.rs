@@ -72,7 +72,8 @@ pub use saved::SavedKey;
 pub use saved::decode_saved;
 #[cfg(feature = "swarm")]
 pub(crate) use saved::plain;
-pub(crate) use saved::read_all;
+#[doc(hidden)]
+pub use saved::read_all;
 pub use unlock::UnlockKey;
 
 pub use crate::crypto::argon2id::Costs;

@@ -146,7 +146,7 @@ pub fn maintain(
     let mut found = Found::default();
     let mut renewed = renew(keyring, peers, threshold, link, within, &mut found);
     if renewed.is_err() && found.is_exposed {
-        renewed = keyring.remove_lost_provider(NAME).map_err(WayError::File).and(renewed);
+        renewed = keyring.remove_provider(NAME).map_err(WayError::File).and(renewed);
     }
     match renewed {
         Err(error) if found.copied.is_empty() => Err(error),
@@ -184,7 +184,7 @@ fn renew(
     if others.is_empty() {
         if old.is_some() {
             let generation = keyring.checkpoint()?;
-            keyring.remove_lost_provider(NAME)?;
+            keyring.remove_provider(NAME)?;
             tell_all(link, &held, &Message::Confirm { file, generation }, within);
         }
         return Ok(());

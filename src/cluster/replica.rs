@@ -23,6 +23,7 @@ mod duties;
 mod engine;
 mod leak;
 mod log;
+mod methods;
 mod procedure;
 mod restore;
 mod salvage;

@@ -229,7 +229,10 @@ impl SavedKey {
 }
 
 /// Reads up to one byte too many. The buffer is fixed, because a vector that grows leaves copies behind.
-pub(crate) fn read_all(mut reader: impl Read) -> Result<SecretBytes> {
+///
+/// It is public for the adapters.
+#[doc(hidden)]
+pub fn read_all(mut reader: impl Read) -> Result<SecretBytes> {
     let (mut bytes, mut len) = (SecretBytes::new(), 0);
     bytes.resize(MAX_SAVED + 1);
     while let Some(rest @ [_, ..]) = bytes.expose_mut().get_mut(len..) {

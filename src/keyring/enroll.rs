@@ -293,8 +293,8 @@ impl Keyring {
         names.filter(|name| *name != super::PEERS).map(str::to_owned).collect()
     }
 
-    /// Removes the slot of a provider that cannot open it any more, if there is one.
-    pub(crate) fn remove_lost_provider(&self, name: &str) -> Result<()> {
+    /// Removes the slot of a provider, if there is one, without the proof that another slot opens the file.
+    pub(crate) fn remove_provider(&self, name: &str) -> Result<()> {
         self.remove(|slot| matches!(&slot.head.kind, Opener::Provider(n) if n == name), false)
     }
 

@@ -120,6 +120,19 @@ impl Health {
         self.problems.iter().any(|(kind, _)| kind.needs_restart())
     }
 
+    /// Returns the kind and the text of each problem, the gravest first. Unlike in the printed form, the texts are not escaped.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # let dir = nodeseal::NodeDir::new("/var/lib/node", nodeseal::Identity::new("prod", "m1")?, drop);
+    /// assert!(dir.health().problems().any(|(kind, _)| kind == "closed"));
+    /// # Ok::<(), nodeseal::Error>(())
+    /// ```
+    pub fn problems(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        self.problems.iter().map(|(kind, why)| (kind.label(), why.as_str()))
+    }
+
     /// Returns the metrics in Prometheus's text format 0.0.4. The manual's page "Monitoring" lists them, and
     /// [`NodeDir::health`] has an example.
     ///

@@ -72,6 +72,13 @@ impl NodeDir {
         Ok(())
     }
 
+    /// Returns `true` if [`NodeDir::provider`] has added one of this name. It is public for the adapters.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_provider(&self, name: &str) -> bool {
+        self.providers.iter().any(|it| it.name == name)
+    }
+
     /// Enrolls the providers of a new node, except those that depend on the boot. It is public for the adapters.
     #[doc(hidden)]
     pub fn enroll_all(&self, keyring: &Keyring) -> Result<(), (String, WayError)> {

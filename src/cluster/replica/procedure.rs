@@ -2,15 +2,13 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::{Replica, audit};
-use crate::audit::{Action, Sink};
+use super::Replica;
 use crate::cluster::notes::unlock_cards;
 use crate::cluster::procedure::{self, Facts};
 use crate::cluster::{Cluster, KeyIntent, KeyRefusal, KeyStep, Request, Unopened};
-use crate::error::{Error, Misuse, Result};
-use crate::fs;
+use crate::error::{Misuse, Result};
 use crate::key::Card;
-use crate::keyring::{SlotStatus, Way};
+use crate::keyring::Way;
 use crate::store::Store;
 
 /// The number of consecutive rounds of maintenance that concurrent changes can explain.
@@ -81,7 +79,9 @@ impl<L> Replica<L> {
         };
         let step = procedure::next_step(&view, &facts, intent)?;
         match (&step, intent.leaked_slots()) {
-            (Ok(KeyStep::Propose(_)), Some(which)) => self.remove_leaked(by, store, which)?,
+            (Ok(KeyStep::Propose(_)), Some(which)) => {
+                self.revoke(by, store, which, || self.keyring.remove_slots(which))?;
+            }
             // The leak was declared with the slot in place, which has therefore opened the new keys.
             (Ok(KeyStep::Done), Some(which)) if !self.keyring.unlock_methods(which).is_empty() => {
                 // The next attempt can remove slots only once a remaining one has been opened. It reports if none has.
@@ -92,33 +92,6 @@ impl<L> Replica<L> {
             _ => {}
         }
         Ok(step)
-    }
-
-    fn remove_leaked(
-        &self,
-        by: &str,
-        store: &Store,
-        which: &dyn Fn(&SlotStatus) -> bool,
-    ) -> Result<()> {
-        // First, so that no interruption hides from an assessment that the slot existed.
-        for name in self.keyring.unlock_methods(which) {
-            let mut event = audit::event(&self.keyring, Action::UnlockMethodChanged);
-            (event.by, event.detail) = (by.to_owned(), Some(format!("remove {name}")));
-            // A revocation does not wait for the audit file.
-            let _ = self
-                .keyring
-                .shared()
-                .with_room(|| self.audit.record(&event))
-                .or_else(|error| self.audit.forgive_full(error));
-        }
-        match self.keyring.remove_slots(which) {
-            // This is a part of the leak, so it may take the leak's space.
-            Err(Error::Io { source, .. }) if fs::is_full(&source) => {
-                store.free_reserve();
-                self.keyring.remove_slots(which)
-            }
-            removed => removed,
-        }
     }
 
     /// Checks a request before it is proposed. [`Replica::propose`] does this itself, and the steps of a [`KeyIntent`]
