@@ -83,9 +83,13 @@ fn create(
 ) -> Result<Store, CreateError> {
     let store = dir.create(protector, attachments)?;
     seat.save(&store)?;
-    let enrolled = dir.enroll_all(store.keyring());
-    enrolled.map_err(|(provider, error)| CreateError::NotEnrolled { provider, error })?;
+    enroll_all(dir, &store)?;
     Ok(store)
+}
+
+pub(crate) fn enroll_all(dir: &NodeDir, store: &Store) -> Result<(), CreateError> {
+    let enrolled = dir.enroll_all(store.keyring());
+    enrolled.map_err(|(provider, error)| CreateError::NotEnrolled { provider, error })
 }
 
 /// An error from [`found`] or [`join`], which have examples.

@@ -34,6 +34,39 @@ pub(crate) enum Errand<N> {
     Reach(Vec<u8>),
     /// Asks a node to remove the caller, which would not learn the outcome by itself.
     Remove { by: String, id: N },
+    /// Asks a node for its part of a report. It answers once it has applied this index, or after a short wait.
+    Status(Option<u64>),
+    /// Asks a node to do its part of an order for providers.
+    Provide(ProviderOrder),
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct ProviderOrder {
+    pub(crate) by: String,
+    pub(crate) provision: Provision,
+    /// The node first applies this index.
+    pub(crate) index: u64,
+    /// The order holds only under this version of the lock record, against which the sender has checked any key.
+    pub(crate) lock_version: u64,
+}
+
+/// The text is a provider's name.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum Provision {
+    Enroll(String),
+    Unenroll(String),
+    Check,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum Provided {
+    Done,
+    /// The slot that was removed was exposed.
+    Exposed,
+    /// There was no slot to remove or to test.
+    NoSlot,
+    /// Neither the key file nor the program has a provider of this name.
+    Unknown,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -59,6 +92,9 @@ pub(crate) enum Answer {
     Changed(Option<u64>),
     About(About),
     Refused(MemberRefusal),
+    /// A `NodeStatus` in JSON, so that it can gain fields.
+    Status(String),
+    Provided(Provided),
 }
 
 impl Answer {

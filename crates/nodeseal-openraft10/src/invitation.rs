@@ -5,12 +5,10 @@ use std::io::{self, IsTerminal, Read, Write};
 
 use base64ct::{Base64UrlUnpadded, Encoding};
 use nodeseal::LockRecord;
-use nodeseal::key::decode_saved;
+use nodeseal::key::{MAX_SAVED, decode_saved, read_all};
 use nodeseal::secret::SecretBytes;
 
 const PREFIX: &str = "nodeseal-invitation-1:";
-/// The longest text that is read, in bytes.
-const MAX_TEXT: usize = 64 << 10;
 
 /// The permission to create one node of one cluster: `Manager::invite` returns it, and [`join`](crate::join) takes it.
 ///
@@ -79,18 +77,12 @@ impl Invitation {
     ///
     /// Fails with `InvalidData` for anything but a whole invitation, and never quotes the input. Otherwise returns the errors of
     /// `from`.
-    pub fn read(mut from: impl Read) -> io::Result<Self> {
-        // `read_to_end` would leave copies in freed memory.
-        let (mut saved, mut len) = (SecretBytes::from(vec![0; MAX_TEXT + 1]), 0);
-        while len <= MAX_TEXT {
-            match from.read(&mut saved.expose_mut()[len..]) {
-                Ok(0) => return Self::decode(&saved.expose()[..len]),
-                Ok(count) => len += count,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
+    pub fn read(from: impl Read) -> io::Result<Self> {
+        let saved = read_all(from)?;
+        if saved.len() > MAX_SAVED {
+            return Err(invalid("the input has over 64 KiB, so it is no invitation"));
         }
-        Err(invalid("the input has over 64 KiB, so it is no invitation"))
+        Self::decode(saved.expose())
     }
 
     fn decode(saved: &[u8]) -> io::Result<Self> {
@@ -118,6 +110,26 @@ impl Invitation {
 impl fmt::Debug for Invitation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Invitation").field("id", &self.id).finish_non_exhaustive()
+    }
+}
+
+/// An invitation's line in a report. The invitation itself has no serde, so that it is not logged by mistake.
+pub(crate) mod exposed {
+    use nodeseal::secret::{SecretBytes, exposed};
+    use serde::{Deserializer, Serializer, de, ser};
+
+    use super::Invitation;
+
+    pub(crate) fn serialize<S: Serializer>(
+        invitation: &Invitation,
+        to: S,
+    ) -> Result<S::Ok, S::Error> {
+        exposed::serialize(&invitation.encode().map_err(ser::Error::custom)?, to)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Invitation, D::Error> {
+        let line: SecretBytes = exposed::deserialize(from)?;
+        Invitation::read(line.expose()).map_err(de::Error::custom)
     }
 }
 

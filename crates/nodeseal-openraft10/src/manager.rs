@@ -29,9 +29,15 @@ mod engine;
 mod members;
 mod node;
 #[cfg(feature = "network")]
+mod operate;
+#[cfg(feature = "network")]
+mod providers;
+#[cfg(feature = "network")]
 mod remove;
 #[cfg(feature = "network")]
 mod submit;
+#[cfg(feature = "network")]
+mod survey;
 
 use engine::Openraft;
 pub use engine::{ClusterTypes, Forward, write_as_leader};

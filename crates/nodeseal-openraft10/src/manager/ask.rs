@@ -131,12 +131,16 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         Some((leader.clone(), now.membership_config.membership().get_node(leader)?.clone()))
     }
 
+    pub(super) fn all_members(&self) -> Vec<Member<C>> {
+        let members = self.metrics().membership_config;
+        members.nodes().map(|(id, node)| (id.clone(), node.clone())).collect()
+    }
+
     /// Returns the other members, the leader first.
     pub(super) fn others(&self) -> Vec<Member<C>> {
-        let now = self.metrics();
-        let others = now.membership_config.nodes().filter(|(id, _)| **id != now.id);
-        let mut others = Vec::from_iter(others.map(|(id, node)| (id.clone(), node.clone())));
-        others.sort_by_key(|(id, _)| Some(id) != now.current_leader.as_ref());
+        let (mut others, leader) = (self.all_members(), self.metrics().current_leader);
+        others.retain(|(id, _)| id != self.raft().node_id());
+        others.sort_by_key(|(id, _)| Some(id) != leader.as_ref());
         others
     }
 }

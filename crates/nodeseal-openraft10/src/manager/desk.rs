@@ -112,6 +112,12 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
                     Err(MemberError::Unfinished(error)) => Answer::Declined(error.to_string()),
                 }
             }
+            Errand::Status(index) => {
+                Answer::Status(serde_json::to_string(&self.status(index).await)?)
+            }
+            Errand::Provide(order) => {
+                self.provide_here(order).await.map_or_else(declined, Answer::Provided)
+            }
             Errand::ReadIndex | Errand::Change { .. } => self.as_leader(&errand).await?,
         })
     }

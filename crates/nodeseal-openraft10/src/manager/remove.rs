@@ -109,7 +109,6 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         id: &C::NodeId,
         removal: &Removal<'_>,
     ) -> Result<Vec<Unopened>, MemberError> {
-        let text = id.to_string();
         let dismissed = async {
             // Two removals must not each count on the other's node.
             while !self.dismiss(by, id, removal).await? {
@@ -118,13 +117,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             Ok(())
         };
         self.in_order(id, dismissed).await?;
-        let mut records = {
-            let members = self.members()?;
-            // A successor may have taken the name.
-            let name = members.name_of(&text).filter(|it| members.other_named(it, &text).is_none());
-            Vec::from_iter(name.and_then(|it| NodeId::new(it).ok()))
-        };
-        records.push(stand_in(&text)?);
+        let records = self.records(id)?;
         let mut unopened = Vec::new();
         if let Some(key) = removal.new_key {
             let intent = match records.iter().find(|it| self.view().node(it).is_some()) {
@@ -140,6 +133,19 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             }
         }
         Ok(unopened)
+    }
+
+    /// Returns the names under which the cluster's state may have a record of the node.
+    fn records(&self, id: &C::NodeId) -> io::Result<Vec<NodeId>> {
+        let (members, text) = (self.members()?, id.to_string());
+        // A successor may have taken the name.
+        let name = members.name_of(&text).filter(|it| members.other_named(it, &text).is_none());
+        Ok(name.and_then(|it| NodeId::new(it).ok()).into_iter().chain([stand_in(&text)?]).collect())
+    }
+
+    /// Returns `true` if the cluster's state may still have a record of the node.
+    pub(super) fn has_record(&self, id: &C::NodeId) -> bool {
+        !self.records(id).is_ok_and(|all| all.iter().all(|it| self.view().node(it).is_none()))
     }
 
     /// Uses the raft id up, and takes the node out of the raft group. Returns `false` if the members have changed meanwhile.

@@ -1,0 +1,324 @@
+//! An operator's orders for [`Manager::operate`](crate::Manager::operate), and its reports.
+//!
+//! **Whoever can send an order controls the cluster.** Orders hold keys, and the report of `invite` holds secrets. So take orders
+//! only from authenticated operators, on a connection that nobody else can read.
+
+mod report;
+
+use core::fmt;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use nodeseal::key::RecoveryCard;
+use nodeseal::secret::SecretBytes;
+use nodeseal::{RecoveryKey, UnlockKey};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use report::Escaped;
+pub use report::{
+    Action, Failure, NodeReport, NodeStatus, Problem, Report, Role, SavedBackup, Slot, Success,
+};
+
+/// The most bytes that an order has in JSON.
+pub const MAX_ORDER: usize = 1 << 20;
+/// The most bytes of an id, an address, a name or a path.
+const MAX_TEXT: usize = 4096;
+
+/// What an operator may ask of any node. Each order may be repeated, which finishes an interrupted one.
+///
+/// An `id` is a raft id as text. An `address` is that of a `BasicNode`, or openraft's node in JSON. No text has over 4,096 bytes.
+/// `Display` and `Debug` show no key.
+///
+/// # Examples
+///
+/// ```
+/// use nodeseal_openraft10::order::Order;
+///
+/// let new_key = nodeseal::UnlockKey::generate()?; // the operator saves it first
+/// let order = Order::Rotate { new_key: (&new_key).into() };
+/// assert_eq!(Order::from_json(order.to_json()?.expose())?.to_string(), "rotate");
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Serialize, Deserialize)]
+#[cfg_attr(all(feature = "clap", unix), derive(clap::Subcommand))]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+#[non_exhaustive]
+pub enum Order {
+    /// Shows the role, the problems and the pending actions of each node.
+    Status,
+    /// Gives out the invitation that a new node needs for `join`. It holds secrets.
+    Invite {
+        /// A raft id that no node has had.
+        id: String,
+    },
+    /// Makes a node that has joined and runs a voter, once it has caught up.
+    Add {
+        /// The new node's raft id.
+        id: String,
+        /// The address at which the other nodes reach it.
+        address: String,
+    },
+    /// Records the address at which a member now runs.
+    Move {
+        /// The member's raft id.
+        id: String,
+        /// The address at which the other nodes reach it.
+        address: String,
+    },
+    /// Removes a member for good. With a new unlock key, it then does what `leak` does.
+    Remove {
+        /// The member's raft id.
+        id: String,
+        /// The file of a new unlock key. Pass one unless you can erase the node's disk.
+        new_key: Option<Secret>,
+        /// The node's name, if a refusal asks for it.
+        #[cfg_attr(all(feature = "clap", unix), arg(long))]
+        name: Option<String>,
+        /// Answers that refusal for a node that has never run.
+        #[cfg_attr(all(feature = "clap", unix), arg(long, conflicts_with = "name"))]
+        #[serde(default)]
+        never_run: bool,
+    },
+    /// Adds a new unlock key. Both keys open the nodes until `confirm` or `withdraw`.
+    Rotate {
+        /// The file of the new unlock key.
+        new_key: Secret,
+    },
+    /// Makes the new unlock key the only one.
+    Confirm {
+        /// The file of the new unlock key.
+        new_key: Secret,
+    },
+    /// Drops the new unlock key of a rotation.
+    Withdraw {
+        /// The file of the current unlock key, or of the recovery key.
+        key: Secret,
+    },
+    /// Declares a leak, makes a new unlock key the only one, and removes the recovery key.
+    Leak {
+        /// The file of the new unlock key.
+        new_key: Secret,
+    },
+    /// Lets a recovery key open all nodes.
+    EnrollRecovery {
+        /// The file of the recovery key's card.
+        card: Secret,
+        /// The file of the unlock key.
+        key: Secret,
+    },
+    /// Removes the recovery key.
+    DropRecovery {
+        /// The file of the unlock key.
+        key: Secret,
+    },
+    /// Goes on without a recovery key. If the unlock key is then lost, so is the data.
+    DeclineRecovery,
+    /// Lets a provider unlock each node, in place of its old slot.
+    Enroll {
+        /// The provider's name.
+        provider: String,
+    },
+    /// Removes a provider's slot from each node. If the provider has leaked, give `leak` afterward.
+    Unenroll {
+        /// The provider's name.
+        provider: String,
+        /// The file of the current unlock key, which shows that a way in is left.
+        key: Secret,
+    },
+    /// Tests the providers of each node, and renews the slots that pass.
+    Check,
+    /// Writes a backup on the machine of the node that takes the order.
+    Backup {
+        /// The backup's file. Only an older backup is replaced.
+        path: PathBuf,
+    },
+    /// Writes a backup of all that this node has, for a cluster that has lost its majority for good.
+    BackupAlone {
+        /// The backup's file.
+        path: PathBuf,
+    },
+    /// Goes on after a loss of entries. Repeat the revocations among them first.
+    NextIncarnation,
+}
+
+impl Order {
+    /// Returns the order as JSON, which holds its keys. [`Order`] has an example.
+    ///
+    /// # Errors
+    ///
+    /// Fails for a path that is not UTF-8.
+    pub fn to_json(&self) -> io::Result<SecretBytes> {
+        to_json(self)
+    }
+
+    /// Reads an order of up to [`MAX_ORDER`] bytes. [`Order`] has an example.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Failure::Invalid`]. Unlike serde's own errors, that quotes no part of the input.
+    pub fn from_json(bytes: &[u8]) -> Result<Self, Failure> {
+        if bytes.len() > MAX_ORDER {
+            return Err(Failure::Invalid("the order has over 1 MiB".to_owned()));
+        }
+        let order: Self =
+            from_json("order", bytes).map_err(|error| Failure::Invalid(error.to_string()))?;
+        order.check().map(|()| order)
+    }
+
+    pub(crate) fn check(&self) -> Result<(), Failure> {
+        self.words().1.into_iter().try_for_each(check_text)
+    }
+
+    /// Returns the order's name, and its arguments that are no secrets.
+    fn words(&self) -> (&'static str, Vec<&str>) {
+        match self {
+            Self::Status => ("status", vec![]),
+            Self::Invite { id } => ("invite", vec![id]),
+            Self::Add { id, address } => ("add", vec![id, address]),
+            Self::Move { id, address } => ("move", vec![id, address]),
+            Self::Remove { id, name, .. } => {
+                ("remove", [id.as_str()].into_iter().chain(name.as_deref()).collect())
+            }
+            Self::Rotate { .. } => ("rotate", vec![]),
+            Self::Confirm { .. } => ("confirm", vec![]),
+            Self::Withdraw { .. } => ("withdraw", vec![]),
+            Self::Leak { .. } => ("leak", vec![]),
+            Self::EnrollRecovery { .. } => ("enroll-recovery", vec![]),
+            Self::DropRecovery { .. } => ("drop-recovery", vec![]),
+            Self::DeclineRecovery => ("decline-recovery", vec![]),
+            Self::Enroll { provider } => ("enroll", vec![provider]),
+            Self::Unenroll { provider, .. } => ("unenroll", vec![provider]),
+            Self::Check => ("check", vec![]),
+            Self::Backup { path } => ("backup", Vec::from_iter(path.to_str())),
+            Self::BackupAlone { path } => ("backup-alone", Vec::from_iter(path.to_str())),
+            Self::NextIncarnation => ("next-incarnation", vec![]),
+        }
+    }
+}
+
+impl fmt::Display for Order {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (name, arguments) = self.words();
+        f.write_str(name)?;
+        let mut shown = arguments.into_iter().map(|it| check_text(it).map_or("…", |()| it));
+        shown.try_for_each(|it| write!(f, " {}", Escaped(it)))
+    }
+}
+
+impl fmt::Debug for Order {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Order({self})")
+    }
+}
+
+/// A key or a card in an [`Order`], which has an example. It holds the bytes of a file as people save it, of up to 64 KiB.
+///
+/// It is wiped with its last clone. `Debug` does not show it, but serializing does. In JSON, it is a list of bytes, or a string.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Secret(#[serde(with = "nodeseal::secret::exposed")] Arc<SecretBytes>);
+
+impl Secret {
+    pub(crate) fn expose(&self) -> &[u8] {
+        self.0.expose()
+    }
+
+    pub(crate) fn unlock_key(&self) -> Result<UnlockKey, Failure> {
+        UnlockKey::from_saved(self.expose()).map_err(Failure::invalid)
+    }
+}
+
+impl From<SecretBytes> for Secret {
+    fn from(saved: SecretBytes) -> Self {
+        Self(saved.into())
+    }
+}
+
+impl From<&UnlockKey> for Secret {
+    fn from(key: &UnlockKey) -> Self {
+        SecretBytes::from(key.to_text().as_bytes()).into()
+    }
+}
+
+impl From<&RecoveryKey> for Secret {
+    fn from(key: &RecoveryKey) -> Self {
+        SecretBytes::from(key.to_text().as_bytes()).into()
+    }
+}
+
+impl From<&RecoveryCard> for Secret {
+    fn from(card: &RecoveryCard) -> Self {
+        card.to_bytes().into()
+    }
+}
+
+/// Refuses a text that would bring a key into errors, logs or a file's name.
+pub(crate) fn check_text(text: &str) -> Result<(), Failure> {
+    let has = |prefix: &str| {
+        text.as_bytes().windows(prefix.len()).any(|it| it.eq_ignore_ascii_case(prefix.as_bytes()))
+    };
+    if text.len() > MAX_TEXT {
+        Err(Failure::invalid("an argument has over 4,096 bytes"))
+    } else if ["SWMKEY-1-", "NSRECOVERY-1", "NSSHARE-1"].into_iter().any(has) {
+        Err(Failure::invalid(
+            "an argument holds a key: pass the name of the key's file, in the key's place",
+        ))
+    } else {
+        Ok(())
+    }
+}
+
+pub(crate) fn parse_id<Id: DeserializeOwned>(text: &str) -> Result<Id, Failure> {
+    let id = serde_json::from_value(text.into()).or_else(|_| serde_json::from_str(text));
+    id.map_err(|_| Failure::invalid(format!("the raft id is no {}", core::any::type_name::<Id>())))
+}
+
+pub(crate) fn parse_node<Node: DeserializeOwned>(text: &str) -> Result<Node, Failure> {
+    let node = if text.starts_with('{') {
+        serde_json::from_str(text)
+    } else {
+        let basic = serde_json::json!({ "addr": text });
+        serde_json::from_value(basic).or_else(|_| serde_json::from_value(text.into()))
+    };
+    node.map_err(|_| {
+        Failure::invalid(format!("the address is no {} in JSON", core::any::type_name::<Node>()))
+    })
+}
+
+fn to_json(value: &impl Serialize) -> io::Result<SecretBytes> {
+    let mut bytes = SecretBytes::new();
+    serde_json::to_writer(&mut bytes, value)?;
+    Ok(bytes)
+}
+
+fn from_json<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> io::Result<T> {
+    serde_json::from_slice(bytes).map_err(|error| {
+        // serde's own text may quote a key.
+        let (line, column) = (error.line(), error.column());
+        let why = format!(
+            "the {what} is malformed or cut short, or is of another version: see line {line}, column {column}"
+        );
+        io::Error::new(io::ErrorKind::InvalidData, why)
+    })
+}
+
+impl Report {
+    /// Returns the report as one line of JSON. After `invite`, that holds secrets. [`Report`] has an example.
+    ///
+    /// # Errors
+    ///
+    /// Fails only if the encoding does, which no report from a manager causes.
+    pub fn to_json(&self) -> io::Result<SecretBytes> {
+        to_json(self)
+    }
+
+    /// Reads that line. [`Report`] has an example.
+    ///
+    /// # Errors
+    ///
+    /// Fails with `InvalidData`, and quotes no part of the input.
+    pub fn from_json(bytes: &[u8]) -> io::Result<Self> {
+        from_json("report", bytes)
+    }
+}
