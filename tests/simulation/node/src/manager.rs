@@ -55,6 +55,7 @@ pub enum MemberChange {
     AddLearner(Id, String),
     Promote(Id),
     Remove(Id),
+    RemoveBoth(Id, Id),
 }
 
 /// The methods of `nodeseal_openraft10::Manager` and of its `Raft`, for a trait object.
@@ -236,6 +237,9 @@ async fn change_members(manager: Product, change: MemberChange) -> Result<(), St
         }
         MemberChange::Promote(id) => ChangeMembers::AddVoterIds(BTreeSet::from([id])),
         MemberChange::Remove(id) => ChangeMembers::RemoveVoters(BTreeSet::from([id])),
+        MemberChange::RemoveBoth(one, other) => {
+            ChangeMembers::RemoveVoters(BTreeSet::from([one, other]))
+        }
     };
     raft.change_membership(change, false).await.map(drop).map_err(|error| error.to_string())
 }

@@ -27,7 +27,7 @@ pub fn cases() -> Vec<Case> {
         case("members-two-removals-at-once", nodes(4), two_removals_at_once()),
         case(
             "members-removal-after-an-interrupted-one",
-            nodes(4),
+            nodes(5),
             removal_after_an_interrupted_one(),
         ),
         case("members-remove-oneself", nodes(5), remove_oneself()),
@@ -184,27 +184,34 @@ async fn two_removals_at_once() {
     write(0, 10).await;
 }
 
-/// The old set of voters would have a majority without the second node, but openraft continues from the new one.
+/// The old set of voters would have a majority without the slow node, but openraft continues from the new one.
 async fn removal_after_an_interrupted_one() {
     let leader = settle().await;
-    let [down, second, first] = cluster::followers()[..] else {
-        unreachable!("there are four nodes")
+    let [down, slow, one, other] = cluster::followers()[..] else {
+        unreachable!("there are five nodes")
     };
     stop(down).await;
-    cluster::set_role(first, Role::Leaving);
-    // Its first entry is written, and nobody is left to write the second.
-    inflict(second, Fault::DiskSlow { delay: millis(200) }, secs(1));
-    leader.ask(millis(50), |it| it.change_members(MemberChange::Remove(first))).await;
-    life::order(leader.id, End::Kill, secs(1));
-    let old = leader.id;
+    [one, other].into_iter().for_each(|id| cluster::set_role(id, Role::Leaving));
+    // openraft removes one voter in one entry, and two in two entries. Nobody is left to write the second.
+    inflict(slow, Fault::DiskSlow { delay: millis(400) }, secs(2));
+    let interrupt = async {
+        prepare("a joint membership", secs(2), || leader.manager.status().is_joint).await;
+        life::order(leader.id, End::Kill, secs(1));
+    };
+    tokio::join!(
+        leader.ask(secs(2), |it| it.change_members(MemberChange::RemoveBoth(one, other))),
+        interrupt
+    );
     drop(leader);
     pause(secs(10)).await;
-    let leader = cluster::started(old).await;
-    ensure!(leader.manager.status().is_joint, Setup, "the removal has left no joint membership");
-    let refused = call(&leader, |it| it.remove(second, None)).await;
+    let asked = cluster::started(slow).await;
+    ensure!(asked.manager.status().is_joint, Setup, "the removal has left no joint membership");
+    let refused = call(&asked, |it| it.remove(slow, None)).await;
     expect_refusal(refused, |it| *it == MemberRefusal::NoMajority);
-    done(call(&leader, |it| it.remove(first, None)).await);
-    cluster::set_role(first, Role::Removed);
+    for id in [one, other] {
+        done(call(&asked, |it| it.remove(id, None)).await);
+        cluster::set_role(id, Role::Removed);
+    }
 }
 
 async fn remove_oneself() {
