@@ -5,12 +5,15 @@ use std::time::Duration;
 use node::Id;
 
 use super::script::{
-    begin_join, expect, grow_state, has_applied, purge_logs, settle, stop, without_clients, write,
+    begin_join, expect, grow_state, has_applied, prepare, purge_logs, settle, stop,
+    without_clients, write,
 };
 use super::{Case, case};
+use crate::event::{Fault, inflict};
+use crate::life::End;
 use crate::network::{NETWORK, SlowLink};
 use crate::operator::members;
-use crate::runtime::{millis, now, pause, secs};
+use crate::runtime::{FOREVER, millis, now, pause, secs};
 use crate::settings::{KIB, MIB};
 use crate::{cluster, life};
 
@@ -33,6 +36,8 @@ pub fn cases() -> Vec<Case> {
         case("silent-link-no-quorum-1400ms", quiet(), catch_up(link(millis(7600), millis(1400)))),
         case("silent-link-no-quorum-4s", quiet(), catch_up(link(secs(9), secs(4)))),
         case("slow-installation-no-quorum", quiet(), slow_installation()),
+        case("receiver-killed-amid-transfer", quiet(), receiver_killed_after(50)),
+        case("receiver-killed-before-installation", quiet(), receiver_killed_after(100)),
     ]
 }
 
@@ -104,6 +109,28 @@ async fn slow_installation() {
     write(0, 10).await;
     let (sent, size) = (NETWORK.lock().sent_to[&behind], leader.disk.snapshot_size());
     ensure!(sent < size * 3 / 2, Expected, "{sent} bytes are sent for a snapshot of {size}");
+}
+
+/// The receiver forgets the transfer after this share of the snapshot, while its sender would resume it.
+async fn receiver_killed_after(percent: u64) {
+    let (leader, behind) = leave_without_quorum().await;
+    let (size, covered) = (leader.disk.snapshot_size(), leader.manager.status().snapshot);
+    NETWORK.lock().slow_links.insert(behind, link(FOREVER, Duration::ZERO));
+    NETWORK.lock().sent_to.insert(behind, 0);
+    life::bring_back(behind);
+    cluster::started(behind).await;
+    let has_sent = |share: u64| NETWORK.lock().sent_to[&behind] >= size * share / 100;
+    prepare("most of that share", secs(60), || has_sent(percent - 10)).await;
+    // Then the installation waits for its sync.
+    inflict(behind, Fault::DiskSlow { delay: secs(20) }, secs(10));
+    prepare("that share", secs(60), || has_sent(percent)).await;
+    pause(secs(3)).await;
+    ensure!(!has_applied(behind, covered), Setup, "the snapshot is installed already");
+    life::order(behind, End::Kill, secs(10));
+    expect("the snapshot's installation", secs(120), || has_applied(behind, covered)).await;
+    NETWORK.lock().slow_links.clear();
+    pause(secs(10)).await;
+    write(0, 10).await;
 }
 
 async fn catch_up(link: SlowLink) {
