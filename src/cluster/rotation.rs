@@ -92,6 +92,17 @@ impl Cluster {
         reseal_after(|| self.clone(), None, at, by, sink)
     }
 
+    /// Returns the payloads under an old key that were altered, which no step can re-seal. It decrypts none, and checks only
+    /// those of the next step, where such payloads remain. It is public for the adapters.
+    #[doc(hidden)]
+    pub fn altered_payloads(&self) -> Result<Vec<Unopened>> {
+        let stale = self.stale_after(None)?.into_iter();
+        let altered = stale.filter(|it| !it.key.opens(&it.secret, it.number, &it.payload));
+        Ok(altered
+            .map(|it| Unopened { secret: it.secret, version: it.number, error: Error::Unauthentic })
+            .collect())
+    }
+
     /// Returns the payloads of the next step: those under an old key that follow `last`.
     fn stale_after(&self, last: Option<&Position>) -> Result<Vec<Stale>> {
         let old = self.keys.payload.split_last().map_or(&[][..], |(_, old)| old);

@@ -72,11 +72,11 @@ impl NodeDir {
         Ok(())
     }
 
-    /// Returns `true` if [`NodeDir::provider`] has added one of this name. It is public for the adapters.
+    /// Returns the provider of this name. It is public for the adapters.
     #[doc(hidden)]
     #[must_use]
-    pub fn has_provider(&self, name: &str) -> bool {
-        self.providers.iter().any(|it| it.name == name)
+    pub fn find_provider(&self, name: &str) -> Option<&dyn Provider> {
+        self.providers.iter().find(|it| it.name == name).map(|it| &*it.provider)
     }
 
     /// Enrolls the providers of a new node, except those that depend on the boot. It is public for the adapters.

@@ -115,7 +115,7 @@ pub enum Order {
     },
     /// Goes on without a recovery key. If the unlock key is then lost, so is the data.
     DeclineRecovery,
-    /// Lets a provider unlock each node, in place of its old slot.
+    /// Lets a provider unlock each node, in place of its old slot. One that depends on the boot, as a TPM can, is refused.
     Enroll {
         /// The provider's name.
         provider: String,
@@ -161,6 +161,11 @@ impl Order {
     pub fn from_json(bytes: &[u8]) -> Result<Self, Failure> {
         if bytes.len() > MAX_ORDER {
             return Err(Failure::Invalid("the order has over 1 MiB".to_owned()));
+        } else if holds_key(bytes) {
+            // First, because serde copies strings into buffers and errors that are not wiped.
+            return Err(Failure::invalid(
+                "the order has a key in a string: send each key as a list of bytes",
+            ));
         }
         let order: Self =
             from_json("order", bytes).map_err(|error| Failure::Invalid(error.to_string()))?;
@@ -215,7 +220,7 @@ impl fmt::Debug for Order {
 
 /// A key or a card in an [`Order`], which has an example. It holds the bytes of a file as people save it, of up to 64 KiB.
 ///
-/// It is wiped with its last clone. `Debug` does not show it, but serializing does. In JSON, it is a list of bytes, or a string.
+/// It is wiped with its last clone. `Debug` does not show it, but serializing does. In JSON, it is a list of bytes.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Secret(#[serde(with = "nodeseal::secret::exposed")] Arc<SecretBytes>);
 
@@ -255,18 +260,22 @@ impl From<&RecoveryCard> for Secret {
 
 /// Refuses a text that would bring a key into errors, logs or a file's name.
 pub(crate) fn check_text(text: &str) -> Result<(), Failure> {
-    let has = |prefix: &str| {
-        text.as_bytes().windows(prefix.len()).any(|it| it.eq_ignore_ascii_case(prefix.as_bytes()))
-    };
     if text.len() > MAX_TEXT {
         Err(Failure::invalid("an argument has over 4,096 bytes"))
-    } else if ["SWMKEY-1-", "NSRECOVERY-1", "NSSHARE-1"].into_iter().any(has) {
+    } else if holds_key(text.as_bytes()) {
         Err(Failure::invalid(
             "an argument holds a key: pass the name of the key's file, in the key's place",
         ))
     } else {
         Ok(())
     }
+}
+
+fn holds_key(text: &[u8]) -> bool {
+    let has = |prefix: &str| {
+        text.windows(prefix.len()).any(|it| it.eq_ignore_ascii_case(prefix.as_bytes()))
+    };
+    ["SWMKEY-1-", "NSRECOVERY-1", "NSSHARE-1"].into_iter().any(has)
 }
 
 pub(crate) fn parse_id<Id: DeserializeOwned>(text: &str) -> Result<Id, Failure> {

@@ -203,6 +203,11 @@ fn sealed(seeds: &mut Seeds) {
         include_bytes!("../../../tests/data/seal/saved-rows-1.bin"),
     );
 
+    seeds.add("order", "remove", include_bytes!("../../corpus/order/remove"));
+    seeds.add("order", "add", include_bytes!("../../corpus/order/add"));
+    seeds.add("order", "recovery", include_bytes!("../../corpus/order/recovery"));
+    seeds.add("order", "report", include_bytes!("../../corpus/order/report"));
+
     let numbers: Vec<u8> = (1..=7_u64).chain([5]).flat_map(u64::to_le_bytes).collect();
     let state = |snapshot: &[u8], vote: &[u8]| [&[1], &numbers[..], snapshot, vote].concat();
     seeds.add("state_cell", "plain", state(&[0], b""));

@@ -112,7 +112,8 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
                 let mut removal = key.as_ref().map_or_else(Removal::default, Removal::evict);
                 if let Some(name) = name {
                     removal = removal.named(NodeId::new(name).map_err(Failure::invalid)?);
-                } else if *never_run {
+                }
+                if *never_run {
                     removal = removal.never_run();
                 }
                 self.remove_with(by, id, removal, key.as_ref(), advice).await?;
@@ -132,6 +133,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             }
             Order::Leak { new_key } => {
                 let key = new_key.unlock_key()?;
+                advice.extend(self.repetition(&key).await?);
                 let declared = self.apply(by, KeyIntent::leak(&key)).await;
                 self.finish_leak(by, &key, declared, advice).await?;
             }
@@ -188,6 +190,9 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         key: Option<&UnlockKey>,
         advice: &mut Vec<Action>,
     ) -> Result<(), Failure> {
+        if let Some(key) = key {
+            advice.extend(self.repetition(key).await?);
+        }
         let removed = Box::pin(self.remove(by, id.clone(), removal)).await.map(drop);
         let Some(key) = key else {
             removed?;
@@ -203,6 +208,14 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             removed => Ok(removed?),
         };
         self.finish_leak(by, key, declared, advice).await
+    }
+
+    /// Returns the advice for a leak whose key is in use already. That order succeeds if it is a repetition.
+    async fn repetition(&self, key: &UnlockKey) -> Result<Option<Action>, ManagerError> {
+        self.barrier().await?;
+        let text = "this key was in use before this order, so no further leak is declared; for that, make another new key";
+        let is_in_use = self.view().lock_record().is_some_and(|it| it.is_for(key));
+        Ok(is_in_use.then(|| Action::new(text, None)))
     }
 
     /// Removes the recovery key, which still opens the nodes after the leak that was `declared` with `key`.

@@ -36,18 +36,22 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         let members = self.all_members();
         let done = join_all(members.iter().map(|to| self.provide_on(to.clone(), &order))).await;
         if let Provision::Unenroll(name) = &order.provision {
-            if done.iter().all(|it| matches!(it, Ok(Provided::Unknown))) {
-                return Err(Failure::Refused(format!("no node has a provider named {name}")));
-            }
             // During a leak, an earlier attempt may have removed an exposed slot, and lost its report.
             let is_late =
                 view.has_open_leak() || done.iter().any(|it| matches!(it, Ok(Provided::Exposed)));
             let text = if is_late {
-                "if the provider has leaked, declare the leak again, because its slots have opened the keys of the last one"
+                "if the provider has leaked, declare the leak again with another new key, because its slots have opened the \
+                 keys of the last one"
             } else {
                 "if the provider has leaked, declare a leak"
             };
             advice.push(Action::new(text, Some("leak NEW_KEY")));
+            if done.iter().all(|it| matches!(it, Ok(Provided::Unknown))) {
+                let why = format!(
+                    "no node has a provider named {name}: it is misspelled, or was removed before"
+                );
+                return Err(Failure::Refused(why));
+            }
         }
         for ((id, _), done) in members.into_iter().zip(done) {
             let done = done.map(|it| describe(&order.provision, it).to_owned());
@@ -94,10 +98,14 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         }
         let slots = self.run(|it| it.keyring().status().slots).await?;
         match provision {
-            Provision::Enroll(name) if !dir.has_provider(&name) => {
-                Err(io::Error::other("the node's program has no provider of this name"))
-            }
             Provision::Enroll(name) => {
+                let unknown =
+                    || io::Error::other("the node's program has no provider of this name");
+                if dir.find_provider(&name).ok_or_else(unknown)?.depends_on_boot() {
+                    let why = "this provider depends on the boot, so a slot from now could fail at the next one: let \
+                               the node's program enroll it at its start";
+                    return Err(io::Error::other(why));
+                }
                 let enrolled = self.run(move |replica| {
                     replica.note_enrollment(&by, &name)?;
                     dir.enroll(replica.keyring(), &name).map_err(io::Error::other)
@@ -108,7 +116,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
                 let found = match slots.iter().find(|it| it.provider.as_ref() == Some(&name)) {
                     Some(slot) if slot.exposed => Provided::Exposed,
                     Some(_) => Provided::Done,
-                    None if dir.has_provider(&name) => Provided::NoSlot,
+                    None if dir.find_provider(&name).is_some() => Provided::NoSlot,
                     None => Provided::Unknown,
                 };
                 self.shared.replica().unenroll(by, name, lock_version).await.map(|()| found)
@@ -117,7 +125,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
                 let has_slot = slots
                     .iter()
                     .filter_map(|it| it.provider.as_deref())
-                    .any(|it| dir.has_provider(it));
+                    .any(|it| dir.find_provider(it).is_some());
                 if !self.run(move |replica| dir.check(replica.keyring())).await? {
                     let why = "a provider has not passed, as the node's problems say: keep the provider's old key";
                     return Err(io::Error::other(why));

@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
+use nodeseal::NodeDir;
 use nodeseal::cluster::Duty;
 use nodeseal::keyring::{Exposed, SlotKind, SlotStatus};
 use openraft::ServerState;
@@ -31,6 +32,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         let index = self.read_index().await;
         let asked = join_all(self.all_members().into_iter().map(|it| self.report_on(it, index)));
         (report.nodes, report.unopened) = join(asked, self.unopened()).await;
+        spare_unenrolled(&mut report.nodes);
         report.has_majority = index.is_some();
     }
 
@@ -101,7 +103,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         let keys =
             keys.unwrap_or_else(|_| Err(io::Error::other("its disk has not answered in time")));
 
-        let health = self.errands.dir.as_ref().map(nodeseal::NodeDir::health);
+        let health = self.errands.dir.as_ref().map(NodeDir::health);
         // The health is up to a second old, so what this call has just seen replaces it.
         let is_outdated = |kind: &str| match kind {
             "action_pending" | "recovery_key_lost" => keys.is_ok(),
@@ -126,7 +128,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             name: self.keyring().identity().node_id().to_string(),
             role: self.role(),
             problems,
-            actions: duties.iter().map(action).collect(),
+            actions: duties.iter().map(|it| action(it, self.errands.dir.as_ref())).collect(),
             slots: slots.into_iter().map(slot).collect(),
         }
     }
@@ -149,16 +151,31 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
 
     /// Returns the payloads that the leader cannot re-seal. They keep an old payload key in use.
     async fn unopened(&self) -> Vec<String> {
-        if self.view().payload_keys().len() < 2 {
-            return Vec::new();
-        }
         // If this fails, so does the node's own status, which then says why.
-        let Ok(Ok(Ok((_, unopened)))) =
-            C::timeout(LOOK, self.run(|replica| replica.due(true))).await
-        else {
-            return Vec::new();
-        };
-        unopened.iter().map(ToString::to_string).collect()
+        let altered = C::timeout(LOOK, self.run(|replica| replica.view().altered_payloads())).await;
+        altered.into_iter().flatten().flatten().flatten().map(|it| it.to_string()).collect()
+    }
+}
+
+/// Names no `enroll` for a provider that only some nodes have, because that order would bring a leaked one back on all.
+fn spare_unenrolled(nodes: &mut [NodeReport]) {
+    let mut all = Vec::from_iter(nodes.iter_mut().filter_map(|it| it.status.as_mut().ok()));
+    let has = |node: &NodeStatus, name: &str| {
+        node.slots.iter().any(|it| it.provider.as_deref() == Some(name))
+    };
+    let names = all.iter().flat_map(|it| &it.slots).filter_map(|it| it.provider.clone());
+    // A node without slots could not read them.
+    let partial = names.filter(|name| all.iter().any(|it| !it.slots.is_empty() && !has(it, name)));
+    for name in Vec::from_iter(partial) {
+        let text = format!(
+            "a leak has exposed the slot of the provider {name}, which other nodes lack: remove it, or `enroll` \
+             the provider if you know that it is safe"
+        );
+        let enroll = Some(format!("enroll {name}"));
+        for action in all.iter_mut().flat_map(|it| &mut it.actions).filter(|it| it.order == enroll)
+        {
+            *action = Action::new(&text, Some(&format!("unenroll {name} KEY")));
+        }
     }
 }
 
@@ -186,14 +203,26 @@ fn slot(slot: SlotStatus) -> Slot {
 }
 
 /// Names the order that ends a pending action.
-fn action(duty: &Duty) -> Action {
+fn action(duty: &Duty, dir: Option<&NodeDir>) -> Action {
     let order = match duty {
         Duty::Maintain => return Action::new(MAINTAINING, None),
         Duty::Replace(Exposed::Provider(name)) => {
-            let text = format!(
-                "a leak has exposed the slot of the provider {name}: renew it, or `unenroll` the provider if that has leaked itself"
-            );
-            return Action::new(text, Some(&format!("enroll {name}")));
+            let provider = dir.and_then(|it| it.find_provider(name));
+            let (remedy, order) = match provider.map(|it| it.depends_on_boot()) {
+                Some(false) => (
+                    "renew it, or `unenroll` the provider if that has leaked itself",
+                    Some(format!("enroll {name}")),
+                ),
+                Some(true) => ("let the node's program enroll it at the next boot", None),
+                None => (
+                    "remove it, because the node's program no longer has that provider",
+                    Some(format!("unenroll {name} KEY")),
+                ),
+            };
+            return Action {
+                text: format!("a leak has exposed the slot of the provider {name}: {remedy}"),
+                order,
+            };
         }
         Duty::ConfirmUnlockKey => "confirm NEW_KEY",
         Duty::ChangeUnlockKey => "rotate NEW_KEY",

@@ -38,6 +38,7 @@ pub(crate) async fn answer<C: Types>(
     context: io::Result<NetworkContext>,
     inbox: &Inbox<C>,
     request: &[u8],
+    is_raft_only: bool,
 ) -> Vec<u8> {
     let (id, call) = decode_request::<C::NodeId>(request);
     let is_final = call.as_ref().is_ok_and(|it| it.call.is_final());
@@ -48,7 +49,8 @@ pub(crate) async fn answer<C: Types>(
         if request.len() > MAX_REQUEST {
             return Err(invalid("the request is too long"));
         }
-        head(id, &Receiver { node, context: context?, inbox: inbox.clone() }.reply(call?).await?)
+        let receiver = Receiver { node, context: context?, inbox: inbox.clone(), is_raft_only };
+        head(id, &receiver.reply(call?).await?)
     };
     match reply.await {
         Ok(reply) => {
@@ -65,6 +67,8 @@ struct Receiver<C: Types, S> {
     node: S,
     context: NetworkContext,
     inbox: Inbox<C>,
+    /// The caller may neither write nor send an errand.
+    is_raft_only: bool,
 }
 
 impl<C: Types, S: Server<C>> Receiver<C, S> {
@@ -136,10 +140,11 @@ impl<C: Types, S: Server<C>> Receiver<C, S> {
             Call::Wait(_) | Call::Part { .. } => return Err(invalid("a part holds another part")),
             // Or it would report its keys again, and every later key change would wait for it.
             Call::Hello | Call::Prepare | Call::Sync | Call::Forward { .. }
-                if former().is_some() =>
+                if self.is_raft_only || former().is_some() =>
             {
                 return Err(removed());
             }
+            Call::Errand { .. } if self.is_raft_only => return Err(removed()),
             // The caller then sends its command later.
             Call::Hello | Call::Prepare if self.inbox.is_crowded() => return Err(busy()),
             Call::Prepare if self.context.has_ended() => {

@@ -46,10 +46,32 @@ where
     /// # }
     /// ```
     pub async fn answer(&self, request: &[u8]) -> Vec<u8> {
+        self.answer_as(request, false).await
+    }
+
+    /// Like [`Manager::answer`], for a node that may only vote, lead and replicate, such as one that your program is removing. That
+    /// node's writes, barriers and orders fail as if it had been removed. If it leads, it can still write through its own openraft.
+    ///
+    /// [`Manager::remove`] needs no such call, because `answer` then refuses the node by itself.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal_openraft10::{ClusterCommand, ClusterOutcome, Forward, Manager, Types};
+    /// # async fn serve<C, F>(manager: Manager<C, F>, request: &[u8], is_leaving: bool) -> Vec<u8>
+    /// # where C: Types<D = ClusterCommand, R = ClusterOutcome>, F: Forward<C> {
+    /// if is_leaving { manager.answer_raft_only(request).await } else { manager.answer(request).await }
+    /// # }
+    /// ```
+    pub async fn answer_raft_only(&self, request: &[u8]) -> Vec<u8> {
+        self.answer_as(request, true).await
+    }
+
+    async fn answer_as(&self, request: &[u8], is_raft_only: bool) -> Vec<u8> {
         let (standing, desk) = (self.standing().clone(), self.errands.desk.clone());
         let node =
             Running { raft: self.raft().clone(), snapshots: self.snapshots(), standing, desk };
-        answer(node, self.network_context(), &self.raft().extension(), request).await
+        answer(node, self.network_context(), &self.raft().extension(), request, is_raft_only).await
     }
 }
 

@@ -32,9 +32,9 @@ pub struct Report {
     pub outcome: Result<Success, Failure>,
     /// What this order leaves to the operator. No later report repeats it.
     pub advice: Vec<Action>,
-    /// The cluster's secrets that no longer open, each with the cause. A change of the payload key waits until they are removed.
+    /// The secrets under an old payload key that were altered, and so no longer open. That key stays until they are removed.
     pub unopened: Vec<String>,
-    /// `true` if a majority has confirmed that the report is up to date.
+    /// `true` if a majority has confirmed that the report is up to date. A leader of version 0.2 cannot.
     pub has_majority: bool,
     /// The members. The list is empty after an invalid order, an invitation, and a node's own removal.
     pub nodes: Vec<NodeReport>,
@@ -269,7 +269,7 @@ impl fmt::Display for Report {
         self.advice.iter().try_for_each(|it| write!(f, "\nnext: {it}"))?;
         self.unopened.iter().try_for_each(|it| write!(f, "\nunopened: {}", Escaped(it)))?;
         if !self.has_majority && !self.nodes.is_empty() {
-            f.write_str("\nno majority has answered, so this report may be out of date")?;
+            f.write_str("\nunconfirmed: no leader with a majority has vouched for this report, so it may be out of date")?;
         }
         self.nodes.iter().try_for_each(|it| write!(f, "\n{it}"))
     }

@@ -26,7 +26,7 @@ impl<C: Types> Rejoin<C> {
     /// # }
     /// ```
     pub async fn answer(self: &Arc<Self>, request: &[u8]) -> Vec<u8> {
-        answer(Arc::clone(self), Ok(self.context.clone()), &self.inbox, request).await
+        answer(Arc::clone(self), Ok(self.context.clone()), &self.inbox, request, false).await
     }
 }
 

@@ -145,3 +145,38 @@ async fn a_network_that_a_wrapper_has_left_unbound_fails_its_calls_and_names_the
     let voted = client.vote(request, RPCOption::new(Duration::from_secs(1))).await;
     assert!(voted.unwrap_err().to_string().contains("for_node"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_report_names_the_payload_that_was_altered_and_no_other() {
+    use nodeseal::cluster::{Cluster, Command, NewSecret};
+    use nodeseal::{Keyring, Protector, store::Options, time::Time};
+    use nodeseal_openraft10::order::Order;
+
+    let mut state = Cluster::new();
+    let mut apply = |make: &dyn Fn(&Cluster) -> nodeseal::Result<_>| {
+        let command = Command::new(Time::now(), "", make(&state).unwrap());
+        let encoded = command.encode();
+        state.apply(state.applied() + 1, command).result.unwrap();
+        encoded
+    };
+    apply(&|it| it.new_payload_key(false));
+    let [_, altered] = ["whole", "altered"].map(|id| {
+        let secret = NewSecret::new(id.parse().unwrap(), id);
+        apply(&|it| it.payload_key().unwrap().create_secret(secret.clone(), &[7; 100]))
+    });
+    apply(&|it| it.new_payload_key(false));
+    // No command brings such a payload in, so it is altered in the state.
+    let (mut bytes, sealed) = (state.encode(), &altered.expose()[altered.len() - 40..]);
+    let place = bytes.expose().windows(sealed.len()).position(|it| it == sealed).unwrap();
+    bytes.expose_mut()[place] ^= 1;
+
+    let disk = SimFs::new();
+    let keyring =
+        Keyring::create(at(&disk, "/keys"), &identity(1), Protector::none(), &[]).unwrap();
+    let store = Store::create(at(&disk, "/raft"), &keyring, Options::new("raft")).unwrap();
+    let state = Cluster::decode(bytes.expose()).unwrap();
+    nodeseal_openraft10::restore::<Types>(&store, 1, BasicNode::default(), &state).unwrap();
+    let manager = Network::default().start(1, store).await;
+    let report = manager.operate("alice", Order::Status).await;
+    assert!(matches!(&report.unopened[..], [one] if one.contains(" altered ")), "{report}");
+}

@@ -5,6 +5,7 @@ mod elections;
 mod identity;
 mod members;
 mod messages;
+mod orders;
 mod released;
 mod restarts;
 
@@ -41,6 +42,8 @@ struct Line {
     is_cut: AtomicBool,
     /// The last byte of each long request changes. In an append, that is the hash of the entry's types.
     changes_types: AtomicBool,
+    /// The node lets its callers only vote, lead and replicate.
+    is_raft_only: AtomicBool,
     /// The requests that have arrived, while this is `Some`.
     seen: Mutex<Option<Vec<Vec<u8>>>>,
     manager: Mutex<Option<Manager>>,
@@ -83,6 +86,9 @@ impl<C: RaftTypeConfig<NodeId = u64>> Transport<C> for Plug {
             return Ok(rejoin.answer(&request).await);
         }
         let manager = manager.ok_or(io::ErrorKind::ConnectionRefused)?;
+        if line.is_raft_only.load(SeqCst) {
+            return Ok(manager.answer_raft_only(&request).await);
+        }
         if line.repeats.load(SeqCst) {
             manager.answer(&request).await;
         }
@@ -167,7 +173,10 @@ impl Cluster {
 
     /// Starts the directory of the machine `at` under the raft id `id`.
     async fn start_as(&mut self, at: u64, id: u64) -> io::Result<()> {
-        let keyring = self.unlock(at).await;
+        self.start_with(at, id, self.unlock(at).await).await
+    }
+
+    async fn start_with(&mut self, at: u64, id: u64, keyring: Keyring) -> io::Result<()> {
         let node = self.nodes.get_mut(&at).unwrap();
         node.rows = Rows::default();
         let (network, rows) = (Network::new(Plug(Arc::clone(&self.lines))), node.rows.clone());

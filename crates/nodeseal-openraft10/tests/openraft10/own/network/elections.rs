@@ -36,6 +36,21 @@ async fn the_largest_command_reaches_four_followers_through_one_link_of_1_mbit()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_leader_learns_of_a_followers_higher_term_from_its_reply() {
+    let cluster = Cluster::of(3).await;
+    let (follower, term) = (cluster.manager(3), cluster.term(1));
+    // The others refuse its vote, because they hear their leader. It does not ask again.
+    follower.raft().runtime_config().elect(false);
+    follower.raft().trigger().elect(false).await.unwrap();
+    until(async || cluster.term(3) > term).await;
+    until(async || {
+        cluster.write(&[1, 2, 3], "row").await;
+        !cluster.nodes[&3].rows.all().is_empty()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_follower_that_returns_deposes_no_leader() {
     let cluster = Cluster::of(3).await;
     let term = cluster.term(1);

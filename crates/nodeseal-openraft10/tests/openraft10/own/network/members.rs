@@ -127,6 +127,33 @@ async fn a_removed_node_that_still_runs_does_not_hold_up_a_key_change() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_caller_that_gets_only_rafts_answers_replicates_and_writes_nothing() {
+    let mut cluster = Cluster::founded(3).await;
+    for id in [2, 3] {
+        cluster.join(id).await.unwrap();
+    }
+    cluster.lines.values().for_each(|line| line.is_raft_only.store(true, SeqCst));
+    let leader = (1..=3).find(|id| cluster.manager(*id).raft().is_leader()).unwrap();
+    let id = leader % 3 + 1;
+    let leaving = cluster.manager(id).with_deadline(Duration::from_secs(1));
+    let worker = Request::create_node("w1".parse().unwrap(), Default::default(), None);
+    assert!(leaving.propose("mallory", worker).await.is_err());
+    assert!(matches!(leaving.submit(add("forwarded")).await, Err(SubmitError::NotWritten(_))));
+    for other in 1..=3 {
+        assert!(leaving.remove("mallory", other, Removal::default()).await.is_err());
+    }
+    assert!(leaving.move_to(leader, BasicNode::new("elsewhere")).await.is_err());
+    cluster.write(&[1, 2, 3], "replicated").await;
+    until(async || cluster.nodes[&id].rows.all() == ["replicated"]).await;
+    assert!(leaving.view().node(&"w1".parse().unwrap()).is_none());
+    let members = leaving.raft().metrics().borrow_watched().membership_config.clone();
+    assert!(
+        members.voter_ids().count() == 3
+            && members.nodes().all(|(_, it)| *it == BasicNode::default())
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_was_made_by_hand_is_added_unless_it_has_a_log() {
     let mut cluster = Cluster::founded(3).await;
     let first = cluster.manager(1);

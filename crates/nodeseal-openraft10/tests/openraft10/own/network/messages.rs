@@ -123,7 +123,7 @@ async fn the_conversation_of_version_2_goes_as_it_was_written_down() {
             _ => {}
         }
     }
-    assert_eq!(count, 15);
+    assert_eq!(count, 19);
     cluster.manager(2).barrier().await.unwrap();
 }
 
@@ -292,4 +292,33 @@ async fn a_node_that_has_lost_a_part_of_its_log_rejoins() {
     cluster.start(3).await;
     cluster.write(&[1, 2, 3], "after").await;
     until(async || cluster.nodes[&3].rows.all() == ["before", "after"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_without_a_stamp_is_refused_once_all_members_stamp() {
+    let cluster = Cluster::of(2).await;
+    until(async || cluster.manager(2).view().ids().count() == 1).await;
+    for _ in 0..3 {
+        assert_eq!(ask(&cluster, 2, &[&[0]]).await[0], FAILED);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_that_outlasts_its_request_gets_its_reply() {
+    let mut cluster = Cluster::empty(2, UnlockKey::generate().unwrap());
+    // No election, and no hand-over, comes between.
+    (cluster.config.election_timeout_min, cluster.config.election_timeout_max) = (30_000, 31_000);
+    for id in [1, 2] {
+        cluster.nodes[&id].dir.create(Protector::unlock_key(&cluster.key), &[]).unwrap();
+        cluster.start(id).await;
+    }
+    cluster.found(2).await;
+    let holds_syncs = &cluster.nodes[&2].disk.0.holds_syncs;
+    holds_syncs.store(true, SeqCst);
+    let release = async {
+        sleep(Duration::from_secs(1)).await;
+        holds_syncs.store(false, SeqCst);
+    };
+    let follower = cluster.manager(2);
+    assert_eq!(tokio::join!(follower.submit(add("slow")), release).0.unwrap(), "slow");
 }
