@@ -54,6 +54,8 @@ pub(crate) enum Command {
     },
     /// Makes a running node, which is ID@HOST:PORT, a voter once it has caught up.
     Add { node: Member },
+    /// Records the address at which a member now runs, as ID@HOST:PORT.
+    Move { node: Member },
     /// Removes a node for good, and revokes its certificates.
     Remove { id: u64 },
     /// Shows each node's role and problems.
@@ -66,7 +68,7 @@ pub(crate) enum Command {
     Confirm { new_key_file: PathBuf },
     /// Declares a leak, and makes a new unlock key the only one, for good. Then see `duties`.
     Leak { new_key_file: PathBuf },
-    /// Removes a recovery key that a thief has enrolled, for good, and declines a new one.
+    /// Goes on without the recovery key that a thief has enrolled, and removes it for good.
     DropRecovery { key_file: PathBuf },
     /// Replaces a node's TLS key, and revokes its old certificate for good.
     Renew { id: u64 },

@@ -1,14 +1,18 @@
 //! What clients may ask.
 
-use openraft::ReadPolicy;
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
 
 use crate::Result;
-use crate::node::{Node, in_time};
+use crate::node::Node;
 use crate::rows::Command;
 
 const MAX_NAME: usize = 256;
 const MAX_VALUE: usize = 64 << 10;
+/// A node that is further behind lets the client read elsewhere.
+const CATCHING_UP: Duration = Duration::from_secs(2);
 
 /// A type of its own, in which a client cannot express a key command.
 #[derive(Serialize, Deserialize)]
@@ -29,11 +33,11 @@ pub(crate) async fn answer(node: &Node, request: Request) -> Result<Option<Optio
             Err("a name has at most 256 bytes, and a value 64 KiB".into())
         }
         Request::Put(name, value) => {
-            Ok(node.write(Command::Put(name, value)).await?.map(|()| None))
+            Ok(node.submit(Command::Put(name, value)).await?.map(|()| None))
         }
-        Request::Get(name) => {
-            let leads = node.manager.raft().ensure_linearizable(ReadPolicy::ReadIndex);
-            if in_time(leads).await?.is_ok() { value(name) } else { Ok(None) }
-        }
+        Request::Get(name) => match timeout(CATCHING_UP, node.manager.barrier()).await {
+            Ok(Ok(())) => value(name),
+            _ => Ok(None),
+        },
     }
 }

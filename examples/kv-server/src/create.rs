@@ -1,19 +1,16 @@
 //! Making a node, once in its life.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use nodeseal::keyring::Way;
 use nodeseal::store::StoreBackup;
-use nodeseal::{LockRecord, Protector};
-use nodeseal_openraft10::restore_with;
+use nodeseal_openraft10::{found, join, restore_with};
 use openraft::BasicNode;
 use serde::{Deserialize, Serialize};
 
 use crate::Result;
 use crate::files::{self, Secret};
-use crate::node::{self, ATTACHMENT, Node};
+use crate::node::{self, ATTACHMENT};
 use crate::revoked::{ALL_NODES, Cutoffs};
 use crate::rows::{Rows, Types};
 use crate::tls::Credentials;
@@ -29,11 +26,11 @@ pub(crate) struct Invitation {
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Origin {
     Found { address: String, key: Secret },
-    Join { lock_record: Secret, cutoffs: Cutoffs },
+    Join { invitation: Secret, cutoffs: Cutoffs },
     Restore { address: String, backup: PathBuf, backup_key: Secret, new_key: Secret },
 }
 
-pub(crate) async fn create(path: &Path) -> Result {
+pub(crate) fn create(path: &Path) -> Result {
     let invitation = postcard::from_bytes(files::read_stdin()?.expose());
     let Invitation { id, identity, origin } =
         invitation.or(Err("the input is not the output of `found`, `invite` or `restore`"))?;
@@ -45,18 +42,15 @@ pub(crate) async fn create(path: &Path) -> Result {
     let earlier_nodes = Cutoffs::from([(ALL_NODES.to_owned(), own.issued)]);
     match origin {
         Origin::Found { address, key } => {
-            let key = key.to_key()?;
-            dir.create(Protector::unlock_key(&key), &attachments)?;
-            finish(earlier_nodes)?;
-            // Here, so that no operator can initialize a joiner by mistake.
-            let Node { manager, .. } = Node::start(path, id, dir, Way::key(key)).await?;
-            manager.raft().initialize(BTreeMap::from([(id, BasicNode::new(address))])).await?;
-            manager.maintain().await?;
-            Ok(manager.stop().await?)
+            found::<Types>(&dir, id, BasicNode::new(address), &key.to_key()?, &attachments)?;
+            finish(earlier_nodes)
         }
-        Origin::Join { lock_record, cutoffs } => {
-            let record = LockRecord::decode(lock_record.0.expose())?;
-            dir.create(Protector::lock_record(&record), &attachments)?;
+        Origin::Join { invitation, cutoffs } => {
+            join(
+                &dir,
+                nodeseal_openraft10::Invitation::read(invitation.0.expose())?,
+                &attachments,
+            )?;
             finish(cutoffs)
         }
         Origin::Restore { address, backup, backup_key, new_key } => {

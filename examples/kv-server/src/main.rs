@@ -91,10 +91,10 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
             if Credentials::new(identity.expose())?.ca != remote()?.tls.credentials().ca {
                 return Err("--ca is not the CA of your --identity".into());
             }
-            let Answer::Invited { lock_record, cutoffs } = order(Order::Invite(id)).await? else {
-                return Err("the leader has not answered with a lock record".into());
+            let Answer::Invited { invitation, cutoffs } = order(Order::Invite(id)).await? else {
+                return Err("the node has not answered with an invitation".into());
             };
-            invite(id, identity, Origin::Join { lock_record, cutoffs })
+            invite(id, identity, Origin::Join { invitation, cutoffs })
         }
         Command::Restore { node, backup, backup_key_file, new_key_file } => {
             let (backup_key, new_key) =
@@ -102,15 +102,12 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
             let origin = Origin::Restore { address: node.address, backup, backup_key, new_key };
             invite(node.id, issue(&node_name(node.id))?, origin)
         }
-        Command::Create { dir } => create::create(&dir).await,
+        Command::Create { dir } => create::create(&dir),
         Command::Run { dir, id, listen, http } => server::run(&dir, id, listen, http).await,
         Command::Add { node } => order(Order::Add(node.id, node.address)).await.map(drop),
+        Command::Move { node } => order(Order::Move(node.id, node.address)).await.map(drop),
         Command::Remove { id } => {
-            order(Order::Dismiss(id)).await?;
-            let again = |error| {
-                format!("node {id} is no member, but not yet revoked, so repeat this: {error}")
-            };
-            order(Order::Forget(id)).await.map_err(again)?;
+            order(Order::Remove(id)).await?;
             // Or a list of nodes that still has it would get it the next unlock key.
             remote()?.tls.revoked.add(&[(node_name(id), u64::MAX)].into())
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use nodeseal::keyring::{Way, WayError};
 use nodeseal::{Identity, NodeDir};
-use nodeseal_openraft10::{Network, config, unlock};
+use nodeseal_openraft10::{Network, SubmitError, config, unlock};
 use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
 
@@ -18,7 +18,7 @@ use crate::{Result, files, log};
 
 /// One attachment holds the TLS key and its certificate, so that no crash can separate them.
 pub(crate) const ATTACHMENT: &str = "tls";
-/// The limit for `write` and `sync`. Their own is too long for a client, and `sync` has none while there is no leader.
+/// The limit for a write or a read. The library's own is too long for a client.
 const DEADLINE: Duration = Duration::from_secs(10);
 
 pub(crate) fn describe(path: &Path, id: u64) -> Result<NodeDir> {
@@ -67,11 +67,12 @@ impl Node {
         Ok(Self { id, dir, manager, rows, tls })
     }
 
-    /// Writes a command. Returns `None` if this node does not lead, and so has written nothing.
-    pub(crate) async fn write(&self, command: Command) -> Result<Option<()>> {
-        match in_time(self.manager.write(command)).await?? {
-            Err(error) if error.forward_to_leader().is_some() => Ok(None),
-            written => Ok(Some(written?)),
+    /// Writes a command. Returns `None` if nothing was written, so that another node may try.
+    pub(crate) async fn submit(&self, command: Command) -> Result<Option<()>> {
+        match self.manager.clone().with_deadline(DEADLINE).submit(command).await {
+            Ok(()) | Err(SubmitError::NoReply { .. }) => Ok(Some(())),
+            Err(SubmitError::NotWritten(_)) => Ok(None),
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -100,7 +101,7 @@ impl Node {
             let _ = block_in_place(|| self.tls.revoked.add(&Cutoffs::new()));
             let (own, mut shared) = (self.tls.revoked.cutoffs(), self.rows.lock().cutoffs.clone());
             if merge(&mut shared, &own) {
-                let _ = self.write(Command::Revoke(own)).await;
+                let _ = in_time(self.manager.write(Command::Revoke(own))).await;
             }
             sleep(Duration::from_millis(200)).await;
         }

@@ -1,11 +1,13 @@
 //! What operators may ask.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
-use nodeseal::cluster::{Duty, KeyIntent};
+use nodeseal::cluster::Duty;
 use nodeseal::id::NodeId;
 use nodeseal::keyring::Exposed;
+use nodeseal_openraft10::MemberRefusal;
+use nodeseal_openraft10::order::{Failure, Order as ClusterOrder, Success};
 use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
 use tokio::time::sleep;
@@ -18,6 +20,7 @@ use crate::rows::Command;
 use crate::tls::Credentials;
 use crate::{Result, members};
 
+/// A type of its own, because an invitation and a removal also concern the certificates.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Order {
     Status,
@@ -33,8 +36,8 @@ pub(crate) enum Order {
     },
     Invite(u64),
     Add(u64, String),
-    Dismiss(u64),
-    Forget(u64),
+    Move(u64, String),
+    Remove(u64),
     /// The name of a client or an operator, and the time before which its certificates are revoked.
     Revoke(String, u64),
     DropRecovery(Secret),
@@ -44,7 +47,7 @@ pub(crate) enum Order {
 pub(crate) enum Answer {
     Text(String),
     Invited {
-        lock_record: Secret,
+        invitation: Secret,
         cutoffs: Cutoffs,
     },
     /// The status of a node that needs a restart.
@@ -54,9 +57,8 @@ pub(crate) enum Answer {
 /// Returns `None` if another node must answer. `by` names the operator, for the audit files.
 pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option<Answer>> {
     let (manager, text) = (&node.manager, |text: String| Ok(Some(Answer::Text(text))));
-    let change = async |intent| manager.change_keys(by, &intent).await.map(drop);
-    // A leader that has just taken over writes nothing until a majority has answered, so the caller must ask again.
-    let revoke = |name, before| node.write(Command::Revoke([(name, before)].into()));
+    let give = async |order| manager.operate(by, order).await.outcome;
+    let revoke = |name, before| node.submit(Command::Revoke([(name, before)].into()));
     match order {
         Order::Status => {
             let health = node.dir.health();
@@ -74,7 +76,7 @@ pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option
             return Ok(Some(answer(format!("{}\n{}", members::describe(node), lines.join("\n")))));
         }
         Order::Duties => {
-            in_time(manager.sync()).await??;
+            in_time(manager.barrier()).await??;
             let lines = manager.duties().await?.into_iter().map(|it| advice(node.id, &it));
             let strays = members::strays(node).into_iter();
             let strays = strays.map(|id| {
@@ -84,47 +86,71 @@ pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option
         }
         Order::Renew(identity) => renew(node, identity).await?,
         Order::Backup { path, alone } if alone || node.dir.health().is_ready() => {
-            return text(back_up(node, &path, alone).await?);
+            let path = std::path::absolute(path)?;
+            let order = if alone {
+                ClusterOrder::BackupAlone { path }
+            } else {
+                ClusterOrder::Backup { path }
+            };
+            let mut report = manager.operate(by, order).await;
+            report.nodes.clear();
+            let said = report.to_string();
+            report.outcome?;
+            return text(said);
         }
         Order::Backup { .. } => return Ok(None),
         _ if !node.dir.health().is_ready() => return Ok(None),
-        Order::Rotate(key) => change(KeyIntent::rotate(&key.to_key()?)).await?,
-        Order::Confirm(key) => change(KeyIntent::confirm(&key.to_key()?)).await?,
-        Order::Leak(key) => change(KeyIntent::leak(&key.to_key()?)).await?,
+        Order::Rotate(key) => drop(give(ClusterOrder::Rotate { new_key: key.0.into() }).await?),
+        Order::Confirm(key) => drop(give(ClusterOrder::Confirm { new_key: key.0.into() }).await?),
+        Order::Leak(key) => drop(give(ClusterOrder::Leak { new_key: key.0.into() }).await?),
         Order::DropRecovery(key) => {
-            change(KeyIntent::drop_recovery(&key.to_key()?)).await?;
+            give(ClusterOrder::DropRecovery { key: key.0.into() }).await?;
             // This program enrolls none.
-            change(KeyIntent::decline_recovery()).await?;
+            give(ClusterOrder::DeclineRecovery).await?;
         }
-        _ if !members::leads(node) => return Ok(None),
         Order::Invite(id) => {
-            in_time(manager.sync()).await??;
+            let Success::Invited(invitation) =
+                give(ClusterOrder::Invite { id: id.to_string() }).await?
+            else {
+                return Err("the cluster has not answered with an invitation".into());
+            };
             let (name, cutoffs) = (node_name(id), node.tls.revoked.cutoffs());
-            // A member that came back with an empty directory could vote twice.
-            if cutoffs.contains_key(&name) && !members::strays(node).contains(&id)
-                || members::address(node, id).is_some()
-            {
+            // The certificates of a revoked id stay revoked, also after a restore.
+            if cutoffs.contains_key(&name) && !members::strays(node).contains(&id) {
                 return Err("this id is or was a member's: choose a new one".into());
             }
             // This revokes nothing new. It records the id, so that a node which never joins is not forgotten.
             let before = cutoffs.get(ALL_NODES).copied().unwrap_or(0);
             let Some(()) = revoke(name, before).await? else { return Ok(None) };
-            let record = manager.view().lock_record().ok_or("the cluster is not locked")?.encode();
-            return Ok(Some(Answer::Invited { lock_record: Secret(record), cutoffs }));
+            return Ok(Some(Answer::Invited { invitation: Secret(invitation.encode()?), cutoffs }));
         }
-        Order::Add(id, address) => members::add(node, id, address).await?,
-        Order::Dismiss(id) if !node.tls.revoked.cutoffs().contains_key(&node_name(id)) => {
-            return Err("no node has ever had this id".into());
+        Order::Add(id, address) => {
+            drop(give(ClusterOrder::Add { id: id.to_string(), address }).await?)
         }
-        Order::Dismiss(id) => members::dismiss(node, id).await?,
-        // It may be the leader that is about to step down.
-        Order::Forget(id) if id == node.id || members::address(node, id).is_some() => {
-            return Ok(None);
+        Order::Move(id, address) => {
+            drop(give(ClusterOrder::Move { id: id.to_string(), address }).await?)
         }
-        Order::Forget(id) => {
-            // First, or the node would report its keys again.
-            let Some(()) = revoke(node_name(id), u64::MAX).await? else { return Ok(None) };
-            members::forget(node, id).await?;
+        // It could not revoke itself afterward.
+        Order::Remove(id) if id == node.id => return Ok(None),
+        Order::Remove(id) => {
+            let (name, was_invited) =
+                (node_name(id), node.tls.revoked.cutoffs().contains_key(&node_name(id)));
+            // If the cluster lacks this name, the node has never run.
+            let order = ClusterOrder::Remove {
+                id: id.to_string(),
+                new_key: None,
+                name: Some(name.clone()),
+                never_run: true,
+            };
+            match give(order).await {
+                Err(Failure::Members(MemberRefusal::UnknownId)) if was_invited => {}
+                removed => drop(removed?),
+            }
+            if !matches!(revoke(name, u64::MAX).await, Ok(Some(()))) {
+                return Err(
+                    format!("node {id} is no member, but not yet revoked, so repeat this").into()
+                );
+            }
         }
         Order::Revoke(name, _) if name == by => {
             return Err("another operator must revoke your certificate".into());
@@ -134,20 +160,6 @@ pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option
         }
     }
     text(String::new())
-}
-
-async fn back_up(node: &Node, path: &Path, alone: bool) -> Result<String> {
-    let path = std::path::absolute(path)?;
-    if !path.parent().is_some_and(Path::is_dir) {
-        return Err("the backup's directory does not exist on this node's machine".into());
-    }
-    let written = format!("node {} has written {}", node.id, path.display());
-    if !alone {
-        node.manager.backup(&path).await?;
-        return Ok(written);
-    }
-    let info = node.manager.backup_alone(&path).await?;
-    Ok(format!("{written}: term {}, index {}", info.term.unwrap_or(0), info.index))
 }
 
 /// Replaces this node's TLS key, and waits until the cluster has revoked the old certificate.

@@ -14,7 +14,7 @@ use crate::revoked::Revoked;
 use crate::tls::{Credentials, Tls};
 use crate::{Error, Result, files};
 
-/// The time for which a call looks for the leader.
+/// The time for which a call looks for a node that takes it.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// A node's id and its address.
@@ -75,7 +75,7 @@ impl Remote {
                     Ok(mut to) => match to.call(call).await.map_err(|it| failed(node, &it))? {
                         Some(answer) => return Ok(answer),
                         None => {
-                            "it is not ready, is not the leader, or has too many callers".into()
+                            "it is not ready, has too many callers, or is the node to remove".into()
                         }
                     },
                 };

@@ -116,7 +116,7 @@ impl Caller {
         reply[9] != 0
     }
 
-    /// Returns the outer `None` if the node does not lead.
+    /// Returns the outer `None` if another node must answer.
     pub(crate) fn ask(&mut self, request: &Request<'_>) -> io::Result<Option<Option<String>>> {
         self.call(request)
     }

@@ -306,8 +306,11 @@ impl Cluster {
 
     pub(crate) fn leader(&self) -> u64 {
         let leads = |id: &u64| {
-            let answer = self.client.connect(*id).and_then(|mut to| to.ask(&Request::Get("")));
-            matches!(answer, Ok(Some(_)))
+            // A leader that has lost its majority still calls itself one, but serves no read.
+            let said = self.run_with(&format!("status {}", self.only(*id)), b"").stdout;
+            let read = || self.client.connect(*id).and_then(|mut to| to.ask(&Request::Get("")));
+            said.starts_with(format!("node {id}: Leader").as_bytes())
+                && matches!(read(), Ok(Some(_)))
         };
         let mut leader = None;
         until(|| {

@@ -278,7 +278,7 @@ fn an_operators_slips_are_refused_and_change_nothing() {
         ("issue node-9 file", "invite"),
         ("issue root file", "name"),
         ("issue client-a file --ca web", "new-ca"),
-        ("invite 2", " id "),
+        ("invite 2", " id"),
         ("invite 4 --ca other", "--ca"),
         ("renew 1 --ca other", "--ca"),
         ("remove 7", " id"),
@@ -291,7 +291,7 @@ fn an_operators_slips_are_refused_and_change_nothing() {
         ("get a", "--identity"),
         ("backup ca", "backup"),
         ("backup absent/file", "directory"),
-        (&format!("add {}", cluster.front(7)), "reach"),
+        (&format!("add {}", cluster.front(7)), "does not answer"),
         (&format!("add {}", cluster.front(3).replace("3@", "2@")), "address"),
     ] {
         cluster.assert_fails(line, b"", part);
@@ -310,7 +310,7 @@ fn an_operators_slips_are_refused_and_change_nothing() {
 }
 
 #[test]
-fn no_node_joins_a_founder_whose_address_is_wrong() {
+fn no_node_joins_a_founder_whose_address_is_wrong_until_that_is_moved() {
     let mut cluster = Cluster::of(1);
     cluster.kill(1);
     let found = cluster.run_with(&format!("found 5@{}:1 key.0", cluster.host), b"").stdout;
@@ -318,9 +318,13 @@ fn no_node_joins_a_founder_whose_address_is_wrong() {
     *cluster.client.members.lock().unwrap() = vec![5];
     cluster.start(5);
     cluster.invite(6);
-    cluster.assert_fails(
-        &format!("add {}", cluster.front(6)),
-        b"",
-        &format!("{}:1,", cluster.host),
-    );
+    cluster.assert_fails(&format!("add {}", cluster.front(6)), b"", "move node 5");
+    cluster.assert_fails(&format!("move 7@{}", cluster.address(5)), b"", " id");
+    cluster.repeat(&format!("move 5@{}", cluster.address(5)));
+    cluster.add(6);
+    // The founder now follows, or leads again. Either way, the other node must reach it.
+    cluster.kill(5);
+    cluster.start(5);
+    assert_eq!(cluster.do_duties(|_, _| ()), [""; 0]);
+    cluster.await_writes();
 }

@@ -140,7 +140,7 @@ fn a_removed_leader_is_refused_and_holds_up_no_rotation() {
     cluster.repeat(&format!("rotate {key}"));
     assert_eq!(cluster.do_duties(|_, _| ()), ["confirm FILE"]);
     [first, second].into_iter().for_each(|id| cluster.assert_refuses(id, leader));
-    cluster.assert_fails(&format!("invite {leader}"), b"", " id ");
+    cluster.assert_fails(&format!("invite {leader}"), b"", " id");
     cluster.assert_fails(&format!("status {}", cluster.only(leader)), b"", "revoked");
     cluster.kill(first);
     assert!(!cluster.opens(first, 0));
@@ -165,7 +165,7 @@ fn a_restore_has_every_write_from_before_the_backup_and_refuses_the_old_nodes() 
     *cluster.client.members.lock().unwrap() = vec![4];
     cluster.start(4);
     cluster.await_writes();
-    cluster.assert_fails("invite 2", b"", " id ");
+    cluster.assert_fails("invite 2", b"", " id");
     for id in [5, 6] {
         cluster.invite(id);
         cluster.add(id);
@@ -215,7 +215,7 @@ fn a_backup_of_0_1_5_restores_its_snapshot_and_its_log() {
     cluster.start(4);
     cluster.await_writes();
     // The snapshot has the revocation of this id.
-    cluster.assert_fails("invite 2", b"", " id ");
+    cluster.assert_fails("invite 2", b"", " id");
     cluster.verify();
 }
 
