@@ -16,8 +16,9 @@ use nodeseal::secret::SecretBytes;
 use nodeseal::store::Options;
 use nodeseal::time::Time;
 use nodeseal::{Alert, Identity, Keyring, LockPolicy, LockRecord, NodeDir, Protector, UnlockKey};
-use nodeseal_openraft::unlock;
-use openraft::{Config, SnapshotPolicy};
+use nodeseal_openraft10::unlock;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::{Config, RaftMetrics, SnapshotPolicy};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::task::spawn_blocking;
@@ -31,6 +32,8 @@ mod network;
 mod operator;
 mod peers;
 mod server;
+#[cfg(test)]
+mod tests;
 
 use crate::api::{Call, Reply};
 use crate::authority::{self, Role, check_lifetime, check_name};
@@ -40,7 +43,7 @@ use crate::{Result, wire};
 pub(crate) use enroll::LIFETIME;
 use network::Network;
 
-type Manager = nodeseal_openraft::Manager<Types, Network>;
+type Manager = nodeseal_openraft10::Manager<Types, nodeseal_openraft10::Network<Network>>;
 
 /// The socket for operators, in the manager's directory.
 pub(crate) const SOCKET: &str = "api.sock";
@@ -54,6 +57,9 @@ const MADE: &str = "made";
 const PAUSE: Duration = Duration::from_millis(100);
 /// The time within which a change to the cluster must be applied.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// The time after which a connection from another manager is closed if no request comes. It is shorter than [`PATIENCE`], because
+/// a write that arrived later could overwrite what its sender has proposed since.
+const IDLE: Duration = Duration::from_secs(5);
 
 const NOT_LOCKED: &str = "the keys are no longer locked: restart the manager";
 
@@ -141,9 +147,7 @@ pub(crate) async fn run(settings: Settings) -> Result<()> {
     if UnixStream::connect(&socket).await.is_ok() {
         return Err("another manager uses this directory: stop it, or change --dir".into());
     }
-    let (phase, running, joining) = (Mutex::new(Phase::New), OnceLock::new(), Mutex::default());
-    let daemon = Arc::new(Daemon { settings, phase, running, joining });
-    daemon.listen(&daemon.settings.listen, Running::serve).await?;
+    let daemon = Daemon::new(settings).await?;
     if let Some(address) = &daemon.settings.metrics {
         daemon.listen(address, Running::report_metrics).await?;
     }
@@ -163,6 +167,14 @@ pub(crate) async fn run(settings: Settings) -> Result<()> {
 }
 
 impl Daemon {
+    /// Returns a daemon that listens for other nodes.
+    async fn new(settings: Settings) -> Result<Arc<Self>> {
+        let (phase, running, joining) = (Mutex::new(Phase::New), OnceLock::new(), Mutex::default());
+        let daemon = Arc::new(Self { settings, phase, running, joining });
+        daemon.listen(&daemon.settings.listen, Running::serve).await?;
+        Ok(daemon)
+    }
+
     fn keys(&self) -> PathBuf {
         self.settings.dir.join("keys")
     }
@@ -363,7 +375,7 @@ impl Daemon {
         if let Some(state) = &new.state {
             let address = self.settings.listen.clone();
             let member = Member { node: me.node().to_owned(), address };
-            nodeseal_openraft::restore::<Types>(&store, new.raft_id, member, state)?;
+            nodeseal_openraft10::restore::<Types>(&store, new.raft_id, member, state)?;
         }
         let temp = self.settings.dir.join(MADE).with_extension("tmp");
         let mut made = File::create(&temp)?;
@@ -394,18 +406,22 @@ impl Daemon {
             election_timeout_min: 400,
             election_timeout_max: 800,
             max_payload_entries: 64,
-            snapshot_max_chunk_size: 1 << 20,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(1000),
             // The log still has the ciphertext of secrets that were removed.
             max_in_snapshot_log_to_keep: 64,
-            ..nodeseal_openraft::config()
+            ..nodeseal_openraft10::config()
         };
         let config = Arc::new(config.validate()?);
-        let manager = Manager::open(id, config, network.clone(), dir, keyring).await?;
+        let manager = Manager::open(
+            id,
+            config,
+            nodeseal_openraft10::Network::new(network.clone()),
+            dir,
+            keyring,
+        )
+        .await?;
         manager.run(|replica| replica.limit_payloads(wire::MAX / 2)).await?;
         let _ = network.manager.set(manager.clone());
-        // openraft's metrics are zeros until it answers.
-        manager.raft().with_raft_state(|_| ()).await?;
         let me = manager.keyring().identity().node_id().clone();
         let audit = manager.run(|replica| Arc::clone(replica.audit())).await?;
         let holder = Arc::new(Holder::new(manager.keyring(), audit));
@@ -432,6 +448,10 @@ impl Daemon {
 }
 
 impl Running {
+    fn raft_metrics(&self) -> RaftMetrics<Types> {
+        self.manager.raft().metrics().borrow_watched().clone()
+    }
+
     async fn propose(&self, by: &str, request: Request) -> Result<Outcome> {
         let proposed = timeout(PATIENCE, self.manager.propose(by, request)).await;
         Ok(proposed.map_err(|_| "no answer in time; the change may still take effect")??)
@@ -439,7 +459,7 @@ impl Running {
 
     /// Returns a state that includes everything that was acknowledged before the call.
     async fn current(&self) -> Result<Cluster> {
-        timeout(PATIENCE, self.manager.sync()).await.map_err(
+        timeout(PATIENCE, self.manager.barrier()).await.map_err(
             |_| "no leader was found in time: start and unlock a majority of the managers",
         )??;
         Ok(self.manager.view())

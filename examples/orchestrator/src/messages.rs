@@ -1,7 +1,7 @@
 //! The messages that nodes send each other.
 
-use nodeseal_openraft::{ClusterCommand, ClusterOutcome, SnapshotData};
-use openraft::raft::{AppendEntriesRequest, InstallSnapshotRequest, VoteRequest};
+use nodeseal_openraft10::{ClusterCommand, ClusterOutcome};
+use openraft_rt_tokio::TokioRuntime;
 use serde::{Deserialize, Serialize};
 
 use crate::tls::Papers;
@@ -12,7 +12,7 @@ openraft::declare_raft_types!(
         D = ClusterCommand,
         R = ClusterOutcome,
         Node = Member,
-        SnapshotData = SnapshotData
+        AsyncRuntime = TokioRuntime
 );
 
 /// A manager, with the address at which the others reach it.
@@ -40,25 +40,16 @@ pub(crate) enum Ask<'a> {
     Renew,
 
     // From managers.
-    Append(AppendEntriesRequest<Types>),
-    Vote(VoteRequest<u64>),
-    Snapshot(InstallSnapshotRequest<Types>),
-    /// Asks the leader to write a command. Answered with its outcome, or `None` if another manager leads.
-    Write(ClusterCommand),
+    /// A request of the adapter's network. Answered with its reply.
+    Raft(&'a [u8]),
     /// Asks for the state of the manager's keys. Answered with [`Keys`].
     Keys,
 
     // From workers.
     /// Asks for changes, and waits until there are some. Answered with [`Work`]. `tasks` are those that the worker has.
-    Work {
-        progress: &'a [u8],
-        tasks: Vec<&'a str>,
-    },
+    Work { progress: &'a [u8], tasks: Vec<&'a str> },
     /// Reports that a task runs or has ended.
-    Note {
-        task: &'a str,
-        state: Noted,
-    },
+    Note { task: &'a str, state: Noted },
 }
 
 /// An answer, or the reason why the manager did not do what it was asked.

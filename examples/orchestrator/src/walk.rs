@@ -172,7 +172,7 @@ async fn strangers(cluster: &Local) -> Result<()> {
     let other = Authority::create("prod", LIFETIME, 1)?;
     let (chain, roots) = (other.certify("m2", Role::Manager, &public_key)?, papers.roots.clone());
     let forged = Papers { chain, roots, fresh: papers.fresh.clone() };
-    let write = Ask::Write(Default::default());
+    let write = Ask::Raft(&[]);
     let refused = is_refused(&Tls::with(&key, forged)?, manager, &write).await;
     holds("a manager's certificate of another authority is refused", refused)?;
     let worker = Tls::with(&key, papers)?;
@@ -336,7 +336,7 @@ async fn evict(cluster: &mut Local, old: &str) -> Result<String> {
         Opened::Unlocked(_) => return Err("the stolen keys are not locked".into()),
     };
     let tls = Tls::load(&keyring)?;
-    let ask = Ask::Write(Default::default());
+    let ask = Ask::Raft(&[]);
     holds("its certificate is refused", is_refused(&tls, &cluster.managers[0], &ask).await)?;
     let mut fourth = Daemon::manager(&[&this_program()?], &cluster.base, "m4", &free_address()?);
     fourth.start().await?;

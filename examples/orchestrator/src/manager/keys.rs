@@ -3,7 +3,7 @@
 use nodeseal::cluster::{Cluster, Duty, KeyIntent, KeyRefusal, NodeInfo, Request};
 use nodeseal::id::NodeId;
 use nodeseal::{Health, Protection, UnlockKey};
-use nodeseal_openraft::ManagerError;
+use nodeseal_openraft10::ManagerError;
 use tokio::time::{sleep, timeout};
 
 use super::{PATIENCE, PAUSE, Running};
@@ -148,8 +148,7 @@ impl Running {
 
     /// Fails if the managers that can be reached are too few to remove this one, or to continue without it.
     async fn check_majority(&self, without: u64) -> Result<()> {
-        let metrics = self.manager.raft().metrics().borrow().clone();
-        let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
+        let voters: Vec<u64> = self.manager.raft().voter_ids().collect();
         if !voters.contains(&without) {
             return Ok(());
         }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use nodeseal::cluster::{Cluster, Request, ServiceInfo, TaskInfo, TaskState};
 use nodeseal::id::{NodeId, ServiceId, TaskId};
 use openraft::ChangeMembers;
+use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{sleep, timeout};
 
 use super::enroll::MANAGERS;
@@ -60,8 +61,7 @@ impl Lead {
 impl Running {
     /// Returns the managers, as openraft knows them.
     pub(super) fn members(&self) -> BTreeMap<u64, Member> {
-        let metrics = self.manager.raft().metrics();
-        let metrics = metrics.borrow();
+        let metrics = self.raft_metrics();
         metrics.membership_config.nodes().map(|(id, member)| (*id, member.clone())).collect()
     }
 
@@ -95,7 +95,7 @@ impl Running {
             return Ok(());
         }
         let raft = self.manager.raft();
-        let metrics = raft.metrics().borrow().clone();
+        let metrics = self.raft_metrics();
         if metrics.membership_config.membership().get_joint_config().len() > 1 {
             // A leader before this one did not get to the second half of a change.
             raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await?;

@@ -30,7 +30,7 @@ impl Running {
         };
         let count = |value: usize| u64::try_from(value).unwrap_or(u64::MAX);
         put("nodeseal_leads", "gauge", "Whether this manager leads.", self.network.leads().into());
-        let term = self.manager.raft().metrics().borrow().vote.leader_id().get_term();
+        let term = self.raft_metrics().vote.leader_id.term;
         put("nodeseal_raft_term", "gauge", "The term of the last durable vote.", term);
         put("nodeseal_commands_total", "counter", "Commands applied.", cluster.applied);
         put("nodeseal_refusals_total", "counter", "Commands refused.", cluster.refused);

@@ -1,31 +1,21 @@
-//! openraft's network: a manager's connections to the others.
+//! A manager's connections to the others.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use nodeseal_openraft::{ClusterCommand, ClusterOutcome, Forward};
-use openraft::error::{
-    InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, Unreachable,
-};
-use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-    VoteRequest, VoteResponse,
-};
-use serde::de::DeserializeOwned;
-use tokio::task::JoinHandle;
+use nodeseal_openraft10::Transport;
+use openraft::Instant as _;
+use openraft::async_runtime::watch::WatchReceiver;
 
-use super::Manager;
+use super::{IDLE, Manager};
 use crate::authority::Role;
 use crate::labels::Place;
-use crate::messages::{Answer, Ask, Member, Types};
+use crate::messages::{Ask, Member, Types};
 use crate::tls::{Caller, Connection, Tls};
 
-/// The time after which a manager that was not reached is tried again.
-const AGAIN: Duration = Duration::from_millis(100);
-/// The time after which a leader that hears from no majority reports that it does not lead, in milliseconds.
-const ALONE: u64 = 1000;
+/// The time after which a leader that hears from no majority reports that it does not lead.
+const ALONE: Duration = Duration::from_secs(1);
 
 /// Connects to the other managers.
 #[derive(Clone)]
@@ -35,14 +25,11 @@ pub(super) struct Network {
     pub(super) manager: Arc<OnceLock<Manager>>,
 }
 
-/// Sends openraft's messages to one of them.
+/// Carries the adapter's requests to one of them.
 pub(super) struct Link {
-    network: Network,
-    id: u64,
     member: Member,
-    connection: Option<Connection>,
-    /// A connection that is being made. openraft gives a call no more than the time between two heartbeats.
-    connecting: Option<JoinHandle<io::Result<Connection>>>,
+    connection: Connection,
+    used: Instant,
 }
 
 impl Network {
@@ -63,15 +50,7 @@ impl Network {
         let certified =
             caller.role == Role::Manager && self.tls.is_certified(caller) && !self.leads();
         let Some(place) = row.and_then(|row| Place::of(&row.labels)) else { return certified };
-        let votes = |(id, _): &(u64, String)| {
-            manager
-                .raft()
-                .metrics()
-                .borrow()
-                .membership_config
-                .voter_ids()
-                .any(|voter| voter == *id)
-        };
+        let votes = |(id, _): &(u64, String)| manager.raft().voter_ids().any(|voter| voter == *id);
         place.role() == caller.role
             && (!place.leaves || place.manager.as_ref().is_some_and(votes))
             && (certified || place.pins.contains(&caller.pin))
@@ -81,10 +60,10 @@ impl Network {
     pub(super) fn leads(&self) -> bool {
         let Some(manager) = self.manager.get() else { return false };
         let metrics = manager.raft().metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         metrics.current_leader == Some(metrics.id)
             && (metrics.membership_config.voter_ids().count() == 1
-                || metrics.millis_since_quorum_ack.is_some_and(|since| since < ALONE))
+                || metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < ALONE))
     }
 
     pub(super) async fn connect(&self, member: &Member) -> io::Result<Connection> {
@@ -96,91 +75,21 @@ impl Network {
     }
 }
 
-impl Forward<Types> for Network {
-    async fn forward(
-        &self,
-        _: u64,
-        leader: Member,
-        command: ClusterCommand,
-    ) -> io::Result<Option<ClusterOutcome>> {
-        // If the leader was not reached, the command was certainly not written.
-        let Ok(mut connection) = self.connect(&leader).await else { return Ok(None) };
-        let written: Answer<_> = connection.ask(&Ask::Write(command)).await?;
-        written.map_err(io::Error::other)
+impl Transport<Types> for Network {
+    type Connection = Link;
+
+    async fn connect(&self, _: &u64, member: &Member) -> io::Result<Link> {
+        let connection = self.connect(member).await?;
+        Ok(Link { member: member.clone(), connection, used: Instant::now() })
     }
-}
 
-impl RaftNetworkFactory<Types> for Network {
-    type Network = Link;
-
-    async fn new_client(&mut self, id: u64, member: &Member) -> Link {
-        Link {
-            network: self.clone(),
-            id,
-            member: member.clone(),
-            connection: None,
-            connecting: None,
+    async fn call(&self, link: &mut Link, request: &[u8]) -> io::Result<Vec<u8>> {
+        // The other manager may have been removed meanwhile, or be about to close the connection.
+        let is_known = link.connection.peer.as_ref().is_some_and(|peer| self.knows(peer));
+        if !is_known || link.used.elapsed() > IDLE / 2 {
+            link.connection = self.connect(&link.member).await?;
         }
-    }
-}
-
-type Failed<E> = RPCError<u64, Member, RaftError<u64, E>>;
-
-impl Link {
-    async fn connected(&mut self) -> io::Result<Connection> {
-        let connecting = self.connecting.get_or_insert_with(|| {
-            let (network, member) = (self.network.clone(), self.member.clone());
-            tokio::spawn(async move { network.connect(&member).await })
-        });
-        let connected = connecting.await;
-        self.connecting = None;
-        connected.map_err(io::Error::other)?
-    }
-
-    async fn ask<T, E>(&mut self, message: Ask<'_>) -> Result<T, Failed<E>>
-    where
-        T: DeserializeOwned,
-        E: std::error::Error + DeserializeOwned,
-    {
-        // The connection is kept only if the answer came: openraft drops calls that take too long.
-        let known = |kept: &Connection| kept.peer.as_ref().is_some_and(|it| self.network.knows(it));
-        let mut connection = match self.connection.take().filter(known) {
-            Some(connection) => connection,
-            None => self.connected().await.map_err(|error| Unreachable::new(&error))?,
-        };
-        let answer: Result<T, RaftError<u64, E>> =
-            connection.ask(&message).await.map_err(|error| NetworkError::new(&error))?;
-        self.connection = Some(connection);
-        answer.map_err(|error| RemoteError::new(self.id, error).into())
-    }
-}
-
-impl RaftNetwork<Types> for Link {
-    async fn append_entries(
-        &mut self,
-        request: AppendEntriesRequest<Types>,
-        _: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, RPCError<u64, Member, RaftError<u64>>> {
-        self.ask(Ask::Append(request)).await
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        request: InstallSnapshotRequest<Types>,
-        _: RPCOption,
-    ) -> Result<InstallSnapshotResponse<u64>, Failed<InstallSnapshotError>> {
-        self.ask(Ask::Snapshot(request)).await
-    }
-
-    async fn vote(
-        &mut self,
-        request: VoteRequest<u64>,
-        _: RPCOption,
-    ) -> Result<VoteResponse<u64>, RPCError<u64, Member, RaftError<u64>>> {
-        self.ask(Ask::Vote(request)).await
-    }
-
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(AGAIN))
+        link.used = Instant::now();
+        link.connection.ask(&Ask::Raft(request)).await
     }
 }

@@ -163,11 +163,10 @@ impl Running {
     }
 
     fn nodes(&self, view: &Cluster) -> Reply {
-        let leader = self.manager.raft().metrics().borrow().current_leader;
+        let leader = self.raft_metrics().current_leader;
         let leader = leader.and_then(|leader| self.members().remove(&leader));
         let voters: Vec<_> = {
-            let metrics = self.manager.raft().metrics();
-            let metrics = metrics.borrow();
+            let metrics = self.raft_metrics();
             let members = metrics.membership_config.nodes();
             let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
             members

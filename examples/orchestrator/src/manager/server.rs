@@ -6,10 +6,11 @@ use std::time::Duration;
 use nodeseal::cluster::{Cluster, Request, TaskInfo, TaskState};
 use nodeseal::grant::NodeProgress;
 use nodeseal::id::NodeId;
+use openraft::async_runtime::watch::WatchReceiver;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{PATIENCE, Running};
+use super::{IDLE, Running};
 use crate::authority::{self, Role, pin};
 use crate::labels::{Place, Spec};
 use crate::messages::{Answer, Ask, Joined, Noted, Work};
@@ -28,18 +29,12 @@ impl Running {
     /// Answers a node until it closes the connection.
     pub(super) async fn serve(self: Arc<Self>, stream: TcpStream) -> Result<()> {
         let mut connection = self.network.tls.accept(stream).await?;
-        let accepted = Instant::now();
         while let Some(peer) = connection.peer.as_ref().filter(|peer| self.network.knows(peer)) {
             let bytes = match peer.role {
-                Role::Manager => connection.receive().await?,
+                Role::Manager => timeout(IDLE, connection.receive()).await??,
                 Role::Worker => connection.receive_up_to(FROM_WORKER).await?,
             };
-            let ask = wire::decode(bytes.expose())?;
-            // Each write has its own connection. A late one could overwrite what its sender has proposed since.
-            if matches!(ask, Ask::Write(_)) && accepted.elapsed() > PATIENCE / 2 {
-                return Err("the write was delayed".into());
-            }
-            self.answer(&mut connection, ask).await?;
+            self.answer(&mut connection, wire::decode(bytes.expose())?).await?;
         }
         // It can only join, is a manager that is locked, or is a worker that has to learn of its removal.
         let max = if connection.peer.is_some() { FROM_WORKER } else { FROM_STRANGER };
@@ -75,29 +70,14 @@ impl Running {
             }
             return Err("not a node of this cluster".into());
         };
-        let raft = self.manager.raft();
         match (caller.role, ask) {
             (Role::Worker, Ask::Renew) => connection.send(&self.renew(&caller)).await?,
-            (Role::Manager, Ask::Append(request)) => {
-                // The process exits next, and openraft only knows that it was stopped.
-                nodeseal_openraft::check_leader(raft, &request)
-                    .await
-                    .inspect_err(|error| crate::say(&format!("{}: {error}", self.me)))?;
-                connection.send(&raft.append_entries(request).await).await?;
+            (Role::Manager, Ask::Raft(request)) if self.has_joined(&caller) => {
+                connection.send(&self.manager.answer(request).await).await?;
             }
-            (Role::Manager, Ask::Vote(request)) => {
-                connection.send(&raft.vote(request).await).await?
-            }
-            (Role::Manager, Ask::Snapshot(request)) => {
-                connection.send(&raft.install_snapshot(request).await).await?;
-            }
-            // It could undo its removal, or have its key pinned.
-            (Role::Manager, Ask::Write(_)) if !self.has_joined(&caller) => {
-                return Err("the manager is being removed, or its key is not known".into());
-            }
-            (Role::Manager, Ask::Write(command)) => {
-                let written = nodeseal_openraft::write_as_leader(raft, command).await;
-                connection.send(&written.map_err(|error| error.to_string())).await?;
+            // It is being removed, or its key is not known. A write could undo its removal, or have its key pinned.
+            (Role::Manager, Ask::Raft(request)) => {
+                connection.send(&self.manager.answer_raft_only(request).await).await?;
             }
             // Its own key, not only one that some manager has certified, and known here: shares of others are
             // forgotten.
@@ -209,7 +189,8 @@ impl Running {
         let tasks = loop {
             changes.borrow_and_update();
             if !self.network.leads() {
-                let leader = changes.borrow().current_leader.filter(|leader| *leader != self.id);
+                let leader =
+                    changes.borrow_watched().current_leader.filter(|leader| *leader != self.id);
                 let leader = leader.and_then(|leader| self.members().remove(&leader));
                 let elsewhere = Work::Elsewhere(leader.map(|leader| leader.address));
                 return Ok(connection.send(&elsewhere).await?);
