@@ -1,0 +1,46 @@
+//! A node's start and stop.
+
+use std::error::Error;
+use std::fs::File;
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::AsFd;
+use std::path::Path;
+
+use nodeseal::keyring::Way;
+use nodeseal::{Identity, NodeDir};
+use nodeseal_openraft10::{Network, config, unlock};
+use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::rows::Rows;
+use crate::transport::{self, Manager, transport};
+use crate::{operator, values};
+
+/// Describes a node's directory, without touching a file.
+pub fn describe(path: &Path, id: &str) -> io::Result<NodeDir> {
+    let me = Identity::new("prod", &format!("node-{id}"))?;
+    Ok(NodeDir::new(path, me, |alert| eprintln!("alert: {alert}")))
+}
+
+pub async fn run(path: &Path, id: u64, listen: SocketAddr) -> Result<(), Box<dyn Error>> {
+    if !listen.ip().is_loopback() {
+        return Err("this program has no TLS, so it listens only on loopback".into());
+    }
+    // `io::stdin` itself would keep a copy of the key.
+    let key = Way::read_saved(File::from(io::stdin().as_fd().try_clone_to_owned()?))?;
+    let (dir, rows) = (describe(path, &id.to_string())?, Rows::default());
+    let (keyring, network) = (unlock(&dir, Some(key)).await?, Network::new(transport()));
+    let manager =
+        Manager::open_with(id, config().into(), network, &dir, keyring, rows.clone()).await?;
+
+    let mut terminate = signal(SignalKind::terminate())?;
+    let routes =
+        transport::routes(manager.clone()).merge(values::routes(manager.clone(), rows, dir));
+    // It continues during the stop, in which a leader hands over.
+    tokio::spawn(axum::serve(TcpListener::bind(listen).await?, routes).into_future());
+    tokio::spawn(operator::serve(operator::bind(path)?, manager.clone()));
+    eprintln!("node {id} listens on {listen}");
+    terminate.recv().await;
+    Ok(manager.stop().await?)
+}
