@@ -5,11 +5,10 @@ mod network;
 mod rows;
 
 use std::path::Path;
-use std::time::Duration;
 
-use nodeseal::cluster::KeyIntent;
 use nodeseal::keyring::Way;
 use nodeseal::{Identity, NodeDir, UnlockKey};
+use nodeseal_openraft10::order::Order;
 use nodeseal_openraft10::{Json, Network, config, found, join, unlock};
 use openraft::BasicNode;
 
@@ -47,18 +46,6 @@ async fn stop_all(peers: &Peers) -> Result {
     Ok(())
 }
 
-/// Waits until a node has caught up with the leader, and has no pending action.
-async fn wait_for(id: u64, peers: &Peers) -> Result {
-    let manager = peers.node(id)?.manager;
-    for _ in 0..600 {
-        if manager.sync().await.is_ok() && manager.duties().await?.is_empty() {
-            return Ok(());
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    Err(format!("node {id} still has {:?}", manager.duties().await?).into())
-}
-
 #[tokio::main]
 async fn main() -> Result {
     let temporary = tempfile::tempdir()?;
@@ -92,13 +79,12 @@ async fn main() -> Result {
 
     // Rotate the unlock key.
     let new_key = UnlockKey::generate()?;
-    first.change_keys("alice", &KeyIntent::rotate(&new_key)).await?;
-    println!("pending: {:?}", first.duties().await?);
-    first.change_keys("alice", &KeyIntent::confirm(&new_key)).await?;
-    for id in 1..=3 {
-        wait_for(id, &peers).await?;
-    }
-    println!("every node uses the new key");
+    let report = first.operate("alice", Order::Rotate { new_key: (&new_key).into() }).await;
+    println!("{report}");
+    report.outcome?;
+    let report = first.operate("alice", Order::Confirm { new_key: (&new_key).into() }).await;
+    println!("every node uses the new key: {}", report.is_settled());
+    report.outcome?;
 
     // Stop all nodes. A clone of a manager or of its keyring would keep the files locked.
     drop((first, third));
