@@ -230,7 +230,8 @@ impl Secret {
     }
 
     pub(crate) fn unlock_key(&self) -> Result<UnlockKey, Failure> {
-        UnlockKey::from_saved(self.expose()).map_err(Failure::invalid)
+        let key = UnlockKey::from_saved(self.expose());
+        key.map_err(|error| Failure::invalid(format!("an unlock key was expected: {error}")))
     }
 }
 

@@ -1,5 +1,6 @@
 //! The operator's subcommands, for a program's own command line.
 
+use core::pin::pin;
 use std::error::Error;
 use std::ffi::OsStr;
 use std::fs::File;
@@ -7,20 +8,26 @@ use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf, absolute};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::builder::{TypedValueParser, ValueParserFactory};
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, FromArgMatches, Subcommand};
+use futures_util::future::{Either, select};
 use nodeseal::fs::key_place::{Home, write_new};
 use nodeseal::key::{MAX_SAVED, SavedKey, read_all};
 use nodeseal::secret::SecretBytes;
 use nodeseal::store::StoreBackup;
 use nodeseal::{Keyring, NodeDir, RecoveryKey, UnlockKey};
 use nodeseal_raft::machine::Application;
+use openraft::type_config::TypeConfigExt;
 
-use crate::create::{enroll_all, found, join};
+use crate::create::{CreateError, enroll_all, found, join};
 use crate::order::{Failure, Order, Report, Secret, Success, check_text, parse_id, parse_node};
 use crate::{Invitation, Types, restore_with};
+
+/// The time for which `status` waits for its report.
+const STATUS: Duration = Duration::from_secs(10);
 
 type Result<T = ()> = core::result::Result<T, Box<dyn Error>>;
 
@@ -123,7 +130,9 @@ impl Subcommands {
     ) -> ExitCode {
         let is_invite = matches!(self.task, Task::Order(Order::Invite { .. }));
         let report = match self.task {
-            Task::Order(order) => give(order, send).await.unwrap_or_else(|it| Report::of(Err(it))),
+            Task::Order(order) => {
+                give::<C>(order, send).await.unwrap_or_else(|it| Report::of(Err(it)))
+            }
             task => {
                 let done = create::<C, A>(task, describe, application);
                 let failure = |error: Box<dyn Error>| match error.downcast::<Failure>() {
@@ -145,7 +154,7 @@ impl Subcommands {
     }
 }
 
-async fn give(
+async fn give<C: Types>(
     mut order: Order,
     send: impl AsyncFnOnce(&[u8]) -> io::Result<SecretBytes>,
 ) -> core::result::Result<Report, Failure> {
@@ -153,7 +162,18 @@ async fn give(
     if let Order::Backup { path } | Order::BackupAlone { path } = &mut order {
         *path = absolute(&path).map_err(Failure::invalid)?;
     }
-    let sent = send(order.to_json().map_err(Failure::invalid)?.expose()).await;
+    let json = order.to_json().map_err(Failure::invalid)?;
+    let sent = match order {
+        // A node whose process is frozen takes the connection, and says nothing.
+        Order::Status => {
+            let (sent, late) = (pin!(send(json.expose())), pin!(C::sleep(STATUS)));
+            match select(sent, late).await {
+                Either::Left((sent, _)) => sent,
+                Either::Right(_) => Err(io::Error::other("it is silent, so ask another node")),
+            }
+        }
+        _ => send(json.expose()).await,
+    };
     let report = sent.and_then(|it| Report::from_json(it.expose()));
     report.map_err(|error| Failure::Unfinished(format!("the node has sent no report: {error}")))
 }
@@ -190,7 +210,7 @@ fn create<C: Types, A: Application<Command = C::D>>(
                 (parse_id::<C::NodeId>(&id)?, parse_node(&address)?, read_key(&key)?);
             let dir = describe(&raft_id.to_string())?;
             Home::Dir(dir.path()).check(&key)?;
-            Ok(found::<C>(&dir, raft_id, node, &text, &[]).map(drop)?)
+            found::<C>(&dir, raft_id, node, &text, &[]).map(drop).map_err(not_created)
         }
         Task::Join if io::stdin().is_terminal() => {
             Err("pipe the output of `invite` into `join`".into())
@@ -198,7 +218,7 @@ fn create<C: Types, A: Application<Command = C::D>>(
         Task::Join => {
             let invitation =
                 Invitation::read(File::from(io::stdin().as_fd().try_clone_to_owned()?))?;
-            Ok(join(&describe(invitation.id())?, invitation, &[]).map(drop)?)
+            join(&describe(invitation.id())?, invitation, &[]).map(drop).map_err(not_created)
         }
         Task::Restore { id, address, backup, backup_key, new_key } => {
             [&id, &address, &*backup.to_string_lossy()].into_iter().try_for_each(check_text)?;
@@ -218,10 +238,19 @@ fn create<C: Types, A: Application<Command = C::D>>(
                 let application = application(store.keyring())?;
                 Ok((store, application))
             };
-            let (store, _) = restore_with::<C, A>(backup, Some(&key), raft_id, node, empty)?;
+            let (store, _) = restore_with::<C, A>(backup, Some(&key), raft_id, node, empty)
+                .map_err(|it| not_created(it.into()))?;
             Ok(enroll_all(&dir, &store)?)
         }
         Task::Order(order) => Err(format!("`{order}` needs a running node").into()),
+    }
+}
+
+fn not_created(error: CreateError) -> Box<dyn Error> {
+    let advice = "if the directory is left from a command that has not finished, remove it, and repeat the command";
+    match error {
+        CreateError::Failed(error) => format!("{error}; {advice}").into(),
+        error => error.into(),
     }
 }
 

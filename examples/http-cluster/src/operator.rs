@@ -46,8 +46,7 @@ async fn answer(mut stream: UnixStream, manager: Manager) -> io::Result<()> {
 pub async fn send(node: &Path, order: &[u8]) -> io::Result<SecretBytes> {
     let mut stream = UnixStream::connect(node.join(SOCKET)).await.map_err(|error| {
         io::Error::other(format!(
-            "check that a node runs in {}, and that it is yours: {error}",
-            node.display()
+            "no node of yours runs in the directory {node:?}, so check --dir: {error}"
         ))
     })?;
     stream.write_all(order).await?;

@@ -87,6 +87,11 @@ impl Machine {
         child.kill().and_then(|()| child.wait()).unwrap();
     }
 
+    fn signal(&self, id: u16, name: &str) {
+        let line = format!("kill -{name} {}", self.running[&id].id());
+        assert!(Command::new("sh").args(["-c", &line]).status().unwrap().success());
+    }
+
     fn join(&mut self, id: u16, by: u16, key: &str) {
         let mut invite = self
             .command(&format!("--dir n{by} invite {id}"))
@@ -205,19 +210,16 @@ fn operated_nodes_go_through_a_rotation_a_leak_with_one_down_and_a_restore() {
 }
 
 #[test]
-fn operated_nodes_hand_over_and_a_lone_survivor_is_restored() {
+fn operated_nodes_freeze_and_stop_and_the_lone_survivor_is_restored() {
     let mut machine = Machine::new(1);
     machine.join(2, 1, "first");
     assert_eq!(machine.http(2, "PUT /values/a", "kept").0, 200);
-    let mut child = machine.running.remove(&1).unwrap();
-    assert!(
-        Command::new("sh")
-            .args(["-c", &format!("kill {}", child.id())])
-            .status()
-            .unwrap()
-            .success()
-    );
-    assert!(child.wait().unwrap().success());
+    machine.signal(1, "STOP");
+    assert!(!machine.run("--dir n1 status").status.success());
+    for signal in ["CONT", "TERM"] {
+        machine.signal(1, signal);
+    }
+    assert!(machine.running.remove(&1).unwrap().wait().unwrap().success());
     let report = machine.status(2);
     assert!(
         report["has_majority"] == false && report["nodes"][1]["status"]["Ok"]["name"] == "node-2",

@@ -138,7 +138,9 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
                 self.finish_leak(by, &key, declared, advice).await?;
             }
             Order::EnrollRecovery { card, key } => {
-                let card = RecoveryCard::from_saved(card.expose()).map_err(Failure::invalid)?;
+                let card = RecoveryCard::from_saved(card.expose()).map_err(|error| {
+                    Failure::invalid(format!("a recovery key's card was expected: {error}"))
+                })?;
                 self.apply(by, KeyIntent::enroll_recovery(&card, &key.unlock_key()?)).await?;
             }
             Order::DropRecovery { key } => {
@@ -155,7 +157,8 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             }
             Order::Check => self.provide(by, Provision::Check, None, advice, results).await?,
             Order::Backup { path } => {
-                let info = self.backup(absolute(path)?).await?;
+                let info =
+                    self.backup(self.checked(path).await?).await.map_err(with_order_names)?;
                 let exposed =
                     "an exposed key opens this backup: back up again when no action is pending";
                 advice.extend(info.exposed.then(|| Action::new(exposed, Some("backup PATH"))));
@@ -163,7 +166,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
                 return Ok(self.saved(path, None, info.index));
             }
             Order::BackupAlone { path } => {
-                let info = self.backup_alone(absolute(path)?).await?;
+                let info = self.backup_alone(self.checked(path).await?).await?;
                 advice.extend(other_files(&info.kept, &info.temporary));
                 return Ok(self.saved(path, info.term, info.index));
             }
@@ -246,18 +249,34 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         Ok(())
     }
 
+    /// Checks the path of a backup. The operator does not know the node's working directory.
+    async fn checked<'a>(&self, path: &'a Path) -> Result<&'a Path, Failure> {
+        let dir = path.parent().filter(|_| path.is_absolute() && path.to_str().is_some());
+        let dir = dir
+            .ok_or_else(|| Failure::invalid("the backup's path must be absolute, and UTF-8"))?
+            .to_owned();
+        if !self.run(move |_| dir.is_dir()).await.map_err(ManagerError::from)? {
+            return Err(Failure::invalid(
+                "the backup's directory does not exist on this node's machine",
+            ));
+        }
+        Ok(path)
+    }
+
     fn saved(&self, path: &Path, term: Option<u64>, index: u64) -> Success {
         let node = self.raft().node_id().to_string();
         Success::Saved(SavedBackup { node, path: path.to_owned(), term, index })
     }
 }
 
-/// The operator does not know the node's working directory.
-fn absolute(path: &Path) -> Result<&Path, Failure> {
-    let is_valid = path.is_absolute() && path.to_str().is_some();
-    is_valid
-        .then_some(path)
-        .ok_or_else(|| Failure::invalid("the backup's path must be absolute, and UTF-8"))
+/// The errors of `backup` name a call, where the operator needs an order.
+fn with_order_names(error: ManagerError) -> Failure {
+    match error.into() {
+        Failure::Unfinished(why) => {
+            Failure::Unfinished(why.replace("`backup_alone`", "`backup-alone`"))
+        }
+        failure => failure,
+    }
 }
 
 fn other_files(kept: &[PathBuf], temporary: &[PathBuf]) -> Vec<Action> {

@@ -12,7 +12,7 @@ use openraft::storage::RaftStateMachine;
 use openraft::type_config::TypeConfigExt;
 
 use super::{ClusterTypes, Forward, Manager};
-use crate::errand::{Answer, Errand, Member};
+use crate::errand::{Answer, Errand, Member, removed};
 use crate::order::{Action, NodeReport, NodeStatus, Problem, Report, Role, Slot};
 
 /// The time for the leader's answer.
@@ -33,6 +33,13 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         let asked = join_all(self.all_members().into_iter().map(|it| self.report_on(it, index)));
         (report.nodes, report.unopened) = join(asked, self.unopened()).await;
         spare_unenrolled(&mut report.nodes);
+        // A node gets no entry after its removal, so only the others can tell it.
+        if report.nodes.iter().any(|it| it.status == Err(removed().to_string())) {
+            let own = report.nodes.iter_mut().filter_map(|it| it.status.as_mut().ok());
+            let text =
+                "the cluster has removed this node: stop it, and give your orders to a member";
+            own.for_each(|it| it.problems.push(problem("removed", text)));
+        }
         report.has_majority = index.is_some();
     }
 

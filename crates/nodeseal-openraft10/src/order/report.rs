@@ -3,6 +3,7 @@
 use core::fmt::{self, Write};
 use std::path::PathBuf;
 
+use nodeseal::cluster::KeyRefusal;
 use nodeseal_raft::manager::ManagerError;
 use serde::{Deserialize, Serialize};
 
@@ -108,7 +109,7 @@ pub struct NodeStatus {
     pub name: String,
     /// Its role in raft.
     pub role: Role,
-    /// The problems of its [health](nodeseal::Health), and `behind` if it lacks entries. Pending actions are not among them.
+    /// The problems of its [health](nodeseal::Health), `behind` if it lacks entries, and `removed`. Pending actions are not among them.
     pub problems: Vec<Problem>,
     /// Its pending actions. Do the first, and ask again: one can bring another.
     pub actions: Vec<Action>,
@@ -207,6 +208,12 @@ impl Failure {
 impl From<ManagerError> for Failure {
     fn from(error: ManagerError) -> Self {
         match error {
+            ManagerError::Keys(KeyRefusal::Pending) => {
+                Self::Refused(format!("{error}: first `confirm` that key, or `withdraw` it"))
+            }
+            ManagerError::Keys(KeyRefusal::WrongKey) => Self::Refused(format!(
+                "{error}: `confirm` takes the key of the last `rotate`, and the other orders the current unlock key"
+            )),
             ManagerError::Refused(_) | ManagerError::Keys(_) | ManagerError::Migrating => {
                 Self::Refused(error.to_string())
             }

@@ -155,10 +155,10 @@ async fn a_rotation_on_a_follower_names_its_next_order_and_sends_no_key_to_anoth
     let report = cluster.done(2, Order::Status).await;
     let leaders = (1..=3).filter(|id| status(&report, *id).role == Role::Leader);
     assert_eq!(leaders.count(), 1);
-    for id in 1..=3 {
-        let node = &report.nodes[id as usize - 1];
+    for (id, place) in (1_u64..=3).zip(1..) {
+        let node = &report.nodes[place - 1];
         assert_eq!([&node.id, &node.address], [&id.to_string(), &format!("m{id}")]);
-        assert_eq!(slots(&report, id as usize), ["unlock-key"].into());
+        assert_eq!(slots(&report, place), ["unlock-key"].into());
         let opened =
             [&cluster.key, &dropped, &key].map(|it| cluster.opens(id, saved(&it.to_text())));
         assert_eq!(opened, [false, false, true]);
@@ -234,6 +234,13 @@ async fn a_removal_with_a_key_removes_the_recovery_key_but_not_on_the_node_itsel
     let own = cluster.done(2, remove(2, None)).await;
     assert!(own.nodes.is_empty() && own.advice.len() == 1);
     assert_eq!(cluster.done(1, Order::Status).await.nodes.len(), 1);
+    // It may have heard of its removal, and then lists only the others.
+    let former = cluster.done(3, Order::Status).await;
+    let mut own = former.nodes.iter().filter_map(|it| it.status.as_ref().ok());
+    assert!(
+        own.all(|it| it.problems.iter().any(|it| it.kind == "removed")) && !former.is_settled(),
+        "{former}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -343,6 +350,7 @@ async fn a_malformed_order_changes_nothing_and_its_report_has_no_key() {
         format!(r#"{{"enroll-recovery":{{"card":"{key}","key":"{key}"}}}}"#),
         format!(r#"{{"backup":{{"path":"/tmp/{key}"}}}}"#),
         r#"{"backup":{"path":"relative"}}"#.to_owned(),
+        r#"{"backup":{"path":"/absent/file"}}"#.to_owned(),
         r#"{"invite":{"id":"two"}}"#.to_owned(),
     ] {
         let report =
