@@ -169,8 +169,12 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     pub async fn move_to(&self, id: C::NodeId, node: C::Node) -> Result<(), MemberError> {
         let moved = (id.clone(), node.clone());
         self.in_order(&id, async {
-            // Nothing comes first that needs the leader, which may be at the new address.
-            self.address_of(&id).ok_or(MemberRefusal::UnknownId)?;
+            // This node may be behind. For a member that it knows, nothing comes first that needs the leader, which may be at
+            // the new address.
+            if self.address_of(&id).is_none() {
+                self.caught_up().await?;
+                self.address_of(&id).ok_or(MemberRefusal::UnknownId)?;
+            }
             self.reach(&moved).await?;
             let member = address::encode(id.clone(), node)?;
             if id == *self.raft().node_id() {

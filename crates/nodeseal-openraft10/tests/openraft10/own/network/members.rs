@@ -76,6 +76,20 @@ async fn a_name_is_free_once_its_member_is_removed_and_a_repeated_removal_spares
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_has_missed_a_join_moves_that_member() {
+    let mut cluster = Cluster::founded(4).await;
+    for id in [2, 3] {
+        cluster.join(id).await.unwrap();
+    }
+    cluster.lines[&3].is_cut.store(true, SeqCst);
+    cluster.join(4).await.unwrap();
+    let (behind, mend) =
+        (cluster.manager(3), async { cluster.lines[&3].is_cut.store(false, SeqCst) });
+    // The call begins first.
+    tokio::join!(behind.move_to(4, BasicNode::new("line 4")), mend).0.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_member_is_not_moved_to_a_node_of_another_name() {
     let mut cluster = Cluster::founded(4).await;
     for id in [2, 3] {
