@@ -297,7 +297,7 @@ async fn a_node_that_has_lost_a_part_of_its_log_rejoins() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_without_a_stamp_is_refused_once_all_members_stamp() {
     let cluster = Cluster::of(2).await;
-    until(async || cluster.manager(2).view().ids().count() == 1).await;
+    until(async || cluster.manager(2).view().ids().next().is_some()).await;
     for _ in 0..3 {
         assert_eq!(ask(&cluster, 2, &[&[0]]).await[0], FAILED);
     }
