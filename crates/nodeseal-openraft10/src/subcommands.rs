@@ -115,7 +115,7 @@ impl Subcommands {
     /// ```
     /// # use nodeseal::{Identity, NodeDir, secret::SecretBytes};
     /// # use nodeseal_openraft10::{Application, Subcommands, Types};
-    /// # async fn send(_: &[u8]) -> std::io::Result<SecretBytes> { unimplemented!() }
+    /// # async fn send(_: &[u8]) -> std::io::Result<SecretBytes> { Err(std::io::ErrorKind::NotConnected.into()) }
     /// # async fn run<C: Types, Rows: Application<Command = C::D> + Default>(subcommand: Subcommands) -> std::process::ExitCode {
     /// let describe = |id: &str| Ok(NodeDir::new("/var/lib/node", Identity::new("prod", &format!("node-{id}"))?, drop));
     /// subcommand.run::<C, _>(describe, |_keyring| Ok(Rows::default()), send).await
