@@ -11,6 +11,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 
 use crate::{Listeners, until};
 
+#[expect(clippy::large_enum_variant, reason = "a test has a few of them")]
 enum Node {
     Old(old::Manager),
     New(new::Manager),
