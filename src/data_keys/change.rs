@@ -11,7 +11,7 @@ use super::slots::Slots;
 use super::stored;
 use crate::error::{DataKeysError, Misuse, Result};
 use crate::key::{Costs, DekId, Passphrase, RecoveryCard, UnlockKey, valid_name};
-use crate::keyring::{Opener, Provider, Slot, SlotStatus, WayError};
+use crate::keyring::{Opener, Provider, Slot, SlotStatus, WayError, check_enrollment};
 
 /// A change for [`DataKeys::change`], which has an example. [`DataKeys::change_tenant`] takes the changes of DEKs.
 ///
@@ -161,7 +161,9 @@ impl DataKeys {
         within: Duration,
     ) -> Result<Vec<u8>, WayError> {
         valid_name("provider", name)?;
-        let slot = Slot::enroll(&self.check(stored)?.slots()?.identity, name, provider, within)?;
+        let identity = self.check(stored)?.slots()?.identity.clone();
+        check_enrollment(provider, within)?;
+        let slot = Slot::enroll(&identity, name, provider, within)?;
         Ok(self.changed(stored, |_, _, slots, _| slots.set(slot))?)
     }
 

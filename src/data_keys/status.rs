@@ -30,7 +30,7 @@ pub struct DataKeysStatus {
     /// [`SharedKeys::status`](super::SharedKeys::status) fills this in, on a node that has run since before the restore.
     pub returned: Vec<SlotStatus>,
     /// The slots that their provider [calls stale](crate::keyring::Provider::is_stale), as after a rotation of its own
-    /// key. Call `set_provider` before the old key is deleted. Only [`SharedKeys::status`](super::SharedKeys::status)
+    /// key, or about which it gives no answer. Call `set_provider` before the old key is deleted. Only [`SharedKeys::status`](super::SharedKeys::status)
     /// fills this in.
     pub stale: Vec<SlotStatus>,
 }

@@ -126,6 +126,7 @@ impl Keyring {
         if known.iter().any(|slot| slot.provider.as_deref() == Some(name)) {
             return Err(Error::from(ENROLLED).into());
         }
+        ways::check_enrollment(provider, within)?;
         Ok(self.add_slot(Slot::enroll(self.identity(), name, provider, within)?, true, dek)?)
     }
 
@@ -150,6 +151,7 @@ impl Keyring {
         if self.provider_blob(name).is_none() {
             return Ok(());
         }
+        ways::check_enrollment(provider, within)?;
         self.replace_provider(name, provider, within, |_| true)
     }
 

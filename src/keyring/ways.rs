@@ -75,9 +75,31 @@ pub trait Provider: Send + Sync {
 
     /// Returns `true` if a blob that still opens should be replaced, as after a rotation of the provider's own key. It
     /// is called once the file is open, and for the status and the duties of [`SharedKeys`](crate::data_keys::SharedKeys).
+    ///
+    /// If the answer takes a request that can fail, implement [`Provider::try_is_stale`] instead.
     fn is_stale(&self, blob: &[u8]) -> bool {
         let _ = blob;
         false
+    }
+
+    /// Like [`Provider::is_stale`], which it calls by default. nodeseal asks only this method, so a provider that wraps another
+    /// must forward it.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason why there is no answer. The slot then does not count as fresh.
+    fn try_is_stale(&self, blob: &[u8]) -> Result<bool, WayError> {
+        Ok(self.is_stale(blob))
+    }
+
+    /// Is called before an operator's enrollment, and not before a renewal that runs by itself. A provider that wraps another must
+    /// forward this method.
+    ///
+    /// # Errors
+    ///
+    /// Refuses a set-up that works now, but would soon lock the node out.
+    fn check_enrollment(&self) -> Result<(), WayError> {
+        Ok(())
     }
 
     /// Returns `true` if a slot opens only in the phase of the boot in which it was made, as a TPM's may. A
@@ -270,10 +292,23 @@ fn slot_of<'a>(file: &'a KeyFile, name: &str) -> Option<&'a Head> {
     })
 }
 
-/// Returns `true` if the provider says within `time` that this blob is stale.
-pub(crate) fn is_stale(provider: &Arc<dyn Provider>, blob: Vec<u8>, time: Duration) -> bool {
+/// Asks the provider whether this blob is stale, and waits for at most `time`.
+pub(crate) fn is_stale(
+    provider: &Arc<dyn Provider>,
+    blob: Vec<u8>,
+    time: Duration,
+) -> Result<bool, WayError> {
     let provider = Arc::clone(provider);
-    within(time, move || Ok(provider.is_stale(&blob))).unwrap_or_default()
+    within(time, move || provider.try_is_stale(&blob))
+}
+
+/// Lets the provider refuse an operator's enrollment, and waits for at most `time`.
+pub(crate) fn check_enrollment(
+    provider: &Arc<dyn Provider>,
+    time: Duration,
+) -> Result<(), WayError> {
+    let provider = Arc::clone(provider);
+    within(time, move || provider.check_enrollment())
 }
 
 /// Runs `ask` on a thread of its own, and waits for at most `time`.

@@ -123,15 +123,15 @@ impl NodeDir {
         alerts.map(|alert| self.alert(alert)).count() == 0
     }
 
-    /// Drills the providers that are out of reach, or only the daily check would end their problem. One that has refused
-    /// is not asked again, because that could lock a token. Each call that hangs keeps a clone of its part of `all`.
+    /// Drills and renews the providers that are out of reach, or only the daily check would end their problem. One that has
+    /// refused is not asked again, because that could lock a token. Each call that hangs keeps a clone of its part of `all`.
     pub(super) fn retest(&self, all: &[Arc<Named>], lend: Lend<'_>) {
         for (number, named) in all.iter().enumerate() {
             let last = self.record().tests.get(&self.test_key(number)).map(|it| it.is_out_of_reach);
             let may_ask = !named.provider.depends_on_boot() && Arc::strong_count(named) <= HUNG;
             if last == Some(true) && may_ask {
                 let counted = Named { name: named.name.clone(), provider: named.clone() };
-                drop(self.test(number, &counted, false, lend));
+                drop(self.test(number, &counted, true, lend));
             }
         }
     }
@@ -171,7 +171,10 @@ impl NodeDir {
             return Some(Alert::Exposed { provider });
         }
         let blob = lend()?.provider_blob(&provider).filter(|_| on_boot)?;
-        is_stale(&named.provider, blob, WITHIN).then_some(Alert::Stale { provider })
+        match is_stale(&named.provider, blob, WITHIN) {
+            Ok(is_stale) => is_stale.then_some(Alert::Stale { provider }),
+            Err(error) => Some(Alert::Drill { provider, error }),
+        }
     }
 
     fn renew(

@@ -76,9 +76,8 @@ impl Test {
             Some(Alert::Waiting { error, .. } | Alert::Drill { error, .. }) => {
                 (Some(Problem::ProviderFailed), Some(error))
             }
-            Some(Alert::Stale { .. } | Alert::Renewal { .. }) => {
-                (Some(Problem::ProviderOutdated), None)
-            }
+            Some(Alert::Renewal { error, .. }) => (Some(Problem::ProviderOutdated), Some(error)),
+            Some(Alert::Stale { .. }) => (Some(Problem::ProviderOutdated), None),
             // An exposed slot is a pending action.
             _ => (None, None),
         };

@@ -45,6 +45,9 @@ struct Device {
     on_boot: bool,
     is_stale: AtomicBool,
     error: Mutex<Option<fn() -> WayError>>,
+    /// `wrap` alone has an outage.
+    cannot_wrap: AtomicBool,
+    refuses_enrollment: AtomicBool,
     /// A test holds it to make calls hang.
     gate: Mutex<()>,
     calls: AtomicU64,
@@ -63,6 +66,9 @@ impl Device {
 
 impl Provider for Device {
     fn wrap(&self, _: &[u8], secret: &SecretKey) -> Result<Vec<u8>, WayError> {
+        if self.cannot_wrap.load(SeqCst) {
+            return Err(down());
+        }
         self.wraps.fetch_add(1, SeqCst);
         Ok(secret.expose().to_vec())
     }
@@ -76,6 +82,14 @@ impl Provider for Device {
 
     fn is_stale(&self, _: &[u8]) -> bool {
         self.is_stale.load(SeqCst)
+    }
+
+    fn check_enrollment(&self) -> Result<(), WayError> {
+        if self.refuses_enrollment.load(SeqCst) {
+            Err(WayError::Refused("no".into()))
+        } else {
+            Ok(())
+        }
     }
 
     fn depends_on_boot(&self) -> bool {

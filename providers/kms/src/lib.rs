@@ -201,13 +201,15 @@ impl Provider for KmsProvider {
         }
     }
 
-    /// Returns `true` if the plugin now encrypts with another key, or with an alias of AWS, which may have moved.
-    /// Returns `false` if its status is unavailable.
     fn is_stale(&self, blob: &[u8]) -> bool {
+        self.try_is_stale(blob).unwrap_or(true)
+    }
+
+    /// Returns `true` if the plugin now encrypts with another key, or with an alias of AWS, which may have moved.
+    fn try_is_stale(&self, blob: &[u8]) -> Result<bool, WayError> {
         let is_alias = |key: &str| key.starts_with("alias/") || key.contains(":alias/");
-        parse(blob).is_some_and(|sealed| {
-            self.current_key().is_ok_and(|key| key != sealed.key_id || is_alias(&key))
-        })
+        let Some(sealed) = parse(blob) else { return Ok(false) };
+        self.current_key().map(|key| key != sealed.key_id || is_alias(&key))
     }
 }
 

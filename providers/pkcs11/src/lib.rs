@@ -214,11 +214,12 @@ impl Provider for Pkcs11Provider {
     }
 
     fn is_stale(&self, blob: &[u8]) -> bool {
-        let session = self.token.open(Pkcs11::open_ro_session);
-        let newest = session.and_then(|session| Ok(self.keys(&session)?.pop_last()));
-        match (Blob::parse(blob), newest) {
-            (Ok(blob), Ok(Some((newest, _)))) => newest.as_slice() > blob.key,
-            _ => false,
-        }
+        self.try_is_stale(blob).unwrap_or(true)
+    }
+
+    fn try_is_stale(&self, blob: &[u8]) -> Result<bool, WayError> {
+        let Ok(blob) = Blob::parse(blob) else { return Ok(false) };
+        let newest = self.keys(&self.token.open(Pkcs11::open_ro_session)?)?.pop_last();
+        Ok(newest.is_some_and(|(newest, _)| newest.as_slice() > blob.key))
     }
 }

@@ -260,8 +260,8 @@ impl<D: Database> SharedKeys<D> {
     /// [`DataKeysError::Restored`], it lists the slots that came back. [`SharedKeys::accept_restore`] has an example.
     ///
     /// It also asks each of [this node's providers](super::StartOptions::provider) whether its slot is
-    /// [stale](DataKeysStatus::stale), and waits up to five seconds. A provider that does not answer adds nothing to
-    /// the list, so an empty list does not prove that its old key can be deleted.
+    /// [stale](DataKeysStatus::stale), and waits up to five seconds. The slot of a provider that does not answer
+    /// is listed too.
     ///
     /// # Errors
     ///

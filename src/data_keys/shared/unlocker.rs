@@ -89,11 +89,11 @@ impl Unlockers {
         Err(failure)
     }
 
-    /// Blocks. Returns the slots that their provider calls stale.
+    /// Blocks. Returns the slots that their provider does not call fresh.
     pub(super) fn stale(&self, slots: &Slots) -> Vec<SlotStatus> {
         let stale = slots.held.iter().zip(slots.status()).filter_map(|((slot, _), status)| {
             let (provider, within) = self.provider(status.provider.as_ref()?)?;
-            is_stale(provider, slot.head.blob.clone(), within).then_some(status)
+            is_stale(provider, slot.head.blob.clone(), within).unwrap_or(true).then_some(status)
         });
         stale.collect()
     }
@@ -104,7 +104,9 @@ impl Unlockers {
             let name = it.provider?;
             let (provider, within) = self.provider(&name)?;
             let trial = Slot::enroll(&slots.identity, &name, provider, within);
-            let is_futile = trial.is_ok_and(|it| is_stale(provider, it.head.blob.clone(), within));
+            let is_futile = trial
+                .and_then(|it| is_stale(provider, it.head.blob.clone(), within))
+                .unwrap_or(false);
             (!is_futile).then_some(name)
         });
         renewable.collect()

@@ -83,7 +83,7 @@ impl Listed {
     fn is_stale(&self, keyring: &Keyring) -> bool {
         let blob = keyring.provider_blob(&self.name);
         // A provider that does not answer is asked again after the next start.
-        blob.is_some_and(|blob| is_stale(&self.provider, blob, self.within))
+        blob.is_some_and(|blob| is_stale(&self.provider, blob, self.within).unwrap_or(false))
     }
 }
 

@@ -134,3 +134,37 @@ fn a_tpm_is_neither_tested_nor_enrolled_in_a_later_phase_of_the_boot() {
     let refused = machine.dir().enroll(store.keyring(), "it");
     assert!(matches!(refused, Err(WayError::File(Error::Misuse(_)))), "{refused:?}");
 }
+
+#[test]
+fn a_renewal_that_met_an_outage_is_repeated_by_the_retest() {
+    let machine = Machine::empty().made();
+    let dir = machine.dir();
+    let store = start(&dir, None).unwrap();
+    machine.device.cannot_wrap.store(true, SeqCst);
+    assert!(!dir.check(store.keyring()));
+    let (before, all) = (blob(&store), Vec::from_iter(dir.providers.iter().cloned().map(Arc::new)));
+    machine.device.cannot_wrap.store(false, SeqCst);
+    dir.retest(&all, &|| Some(store.keyring().clone()));
+    assert!(
+        blob(&store) != before
+            && dir.health().problems().all(|(kind, _)| !kind.starts_with("provider"))
+    );
+}
+
+#[test]
+fn a_provider_can_refuse_an_operators_enrollment_and_is_still_renewed() {
+    let machine = Machine::empty().made();
+    let dir = machine
+        .bare()
+        .provider("it", machine.device.clone())
+        .provider("new", machine.device.clone());
+    let store = start(&dir, None).unwrap();
+    machine.device.refuses_enrollment.store(true, SeqCst);
+    let before = blob(&store);
+    for name in ["it", "new"] {
+        assert!(matches!(dir.enroll(store.keyring(), name), Err(WayError::Refused(_))));
+    }
+    assert!(blob(&store) == before && store.keyring().provider_blob("new").is_none());
+    dir.check(store.keyring());
+    assert!(blob(&store) != before);
+}

@@ -20,6 +20,8 @@ struct Service {
     refuses: AtomicBool,
     is_of_boot: AtomicBool,
     unwraps: AtomicU8,
+    /// It answers no question about a slot.
+    is_limited: AtomicBool,
     is_alias: AtomicBool,
     oldest: AtomicU8,
     newest: AtomicU8,
@@ -50,6 +52,13 @@ impl Provider for Service {
     fn is_stale(&self, blob: &[u8]) -> bool {
         !self.is_down.load(Relaxed)
             && (self.is_alias.load(Relaxed) || blob[0] != self.newest.load(Relaxed))
+    }
+
+    fn try_is_stale(&self, blob: &[u8]) -> Result<bool, WayError> {
+        match self.is_limited.load(Relaxed) {
+            true => Err(WayError::Gone("too many requests".into())),
+            false => Ok(self.is_stale(blob)),
+        }
     }
 }
 
@@ -174,6 +183,18 @@ fn the_status_shows_a_stale_slot_until_the_operator_renews_it() {
     assert!(stale().is_empty());
     service.oldest.store(1, Relaxed);
     put(&start(&db, by(&service))).unwrap();
+}
+
+#[test]
+fn a_slot_is_not_fresh_while_its_provider_does_not_say_so() {
+    let (db, keys) = filled();
+    let service = enroll(&keys);
+    let node = start(&db, by(&service));
+    service.is_limited.store(true, Relaxed);
+    assert_eq!(ok(node.status()).stale.len(), 1);
+    assert_eq!(ok(node.maintain()).duties, [DatabaseDuty::RenewSlot("kms".into())]);
+    service.is_limited.store(false, Relaxed);
+    assert_eq!(ok(node.maintain()).duties, []);
 }
 
 #[test]
