@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod directory;
+pub mod proxy;
 mod python;
 pub mod release;
 mod vault;

@@ -10,6 +10,18 @@ use std::{env, thread};
 const LEFT: &str = "NODESEAL_LEFT_NAMESPACE";
 const README: &str = include_str!("../../transit/README.md");
 
+/// Makes the certificates and the settings of the further listeners.
+const LISTENERS: &str = r#"
+new() { name=$1; shift; openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=$name -keyout $name.key "$@"; }
+listen() { printf 'listener "tcp" {\naddress = "127.0.0.1:%s"\ntls_cert_file = "%s.pem"\ntls_key_file = "%s.key"\n%b\n}\n' $1 $2 $2 "$3"; }
+for name in own other client; do new $name -x509 -addext subjectAltName=IP:127.0.0.1,DNS:vault.test -out $name.pem; done
+printf 'subjectAltName=IP:127.0.0.1\nbasicConstraints=CA:TRUE\n' >extensions
+new expired -out request && openssl x509 -req -in request -signkey expired.key -days -1 -extfile extensions -out expired.pem
+listen 8210 own '' >more.hcl
+listen 8220 expired '' >>more.hcl
+listen 8230 own 'tls_require_and_verify_client_cert = true\ntls_client_ca_file = "client.pem"' >>more.hcl
+"#;
+
 /// A development server with TLS, on which the commands of the provider's README have run.
 #[derive(Debug)]
 pub struct Vault {
@@ -20,6 +32,12 @@ pub struct Vault {
 impl Vault {
     /// The server's address.
     pub const ADDRESS: &str = "https://127.0.0.1:8200";
+    /// A listener with the self-signed `own.pem`, which is also for `vault.test`. `other.pem` differs only in its name and key.
+    pub const SELF_SIGNED: &str = "https://127.0.0.1:8210";
+    /// A listener with the self-signed `expired.pem`.
+    pub const EXPIRED: &str = "https://127.0.0.1:8220";
+    /// A listener with `own.pem`, which demands `client.pem` and `client.key`.
+    pub const MUTUAL: &str = "https://127.0.0.1:8230";
 
     /// Runs the current test again in a new network namespace, and there passes it a server.
     ///
@@ -42,9 +60,16 @@ impl Vault {
     fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let log = File::create(dir.path().join("log")).unwrap();
+        let made = Command::new("sh").args(["-ec", LISTENERS]).current_dir(&dir).output().unwrap();
+        assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
         let mut server = Command::new("vault");
+        server.current_dir(&dir);
         server.args(["server", "-dev-tls", "-dev-root-token-id=root", "-dev-no-store-token"]);
-        server.arg("-dev-tls-cert-dir").arg(dir.path()).stdout(log).stderr(Stdio::null());
+        server
+            .args(["-config=more.hcl", "-dev-tls-cert-dir"])
+            .arg(dir.path())
+            .stdout(log)
+            .stderr(Stdio::null());
         let server =
             server.spawn().unwrap_or_else(|error| panic!("this test needs vault: {error}"));
         let vault = Self { server, dir };
@@ -69,6 +94,35 @@ impl Vault {
             shell.env("VAULT_ADDR", Self::ADDRESS).env("VAULT_CACERT", self.ca()).output().unwrap();
         assert!(ran.status.success(), "{script}: {}", String::from_utf8_lossy(&ran.stderr));
         String::from_utf8(ran.stdout).unwrap()
+    }
+
+    /// Runs a Vault Proxy, which forces a token of its own on each request, and passes its address to `test`. That token is in the file
+    /// `sink`.
+    ///
+    /// # Panics
+    ///
+    /// If the proxy does not start.
+    pub fn with_agent(&self, test: impl FnOnce(&str)) {
+        self.run(
+            r#"vault token create -policy=nodeseal -field=token >agent-token
+cat >agent.hcl <<END
+auto_auth {
+  method "token_file" { config = { token_file_path = "agent-token" } }
+  sink "file" { config = { path = "sink" } }
+}
+api_proxy { use_auto_auth_token = "force" }
+listener "tcp" {
+  address = "127.0.0.1:8100"
+  tls_disable = true
+}
+END
+rm -f sink
+env -u VAULT_TOKEN timeout 300 vault proxy -config agent.hcl >agent.log 2>&1 &
+echo $! >agent.pid
+timeout 120 sh -c 'until test -s sink; do sleep 0.1; done'"#,
+        );
+        test("http://127.0.0.1:8100");
+        self.run("kill $(cat agent.pid)");
     }
 
     /// Unseals the server.

@@ -4,7 +4,9 @@
 
 mod files;
 mod login;
+mod route;
 mod server;
+mod tls;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,17 +19,14 @@ use serde::de::DeserializeOwned;
 use zeroize::Zeroizing;
 
 pub use login::Login;
+pub use route::proxy_from_env;
 use server::{Failure, Server, Settings, checked};
-
-/// The types of key that authenticate associated data.
-const AEADS: [&str; 4] =
-    ["aes128-gcm96", "aes256-gcm96", "chacha20-poly1305", "xchacha20-poly1305"];
 
 /// A provider that protects slot secrets with a key of the Transit engine.
 ///
 /// The slot's context, which names the cluster, the node and the slot, is the associated data. The blob is the server's
-/// ciphertext. Each call reads the provider's files and logs in, so nothing has to be renewed. It revokes the token of
-/// that login.
+/// ciphertext. Each call reads the provider's files and logs in. It revokes no token, because a proxy may have put its own in that
+/// token's place. So let the role issue batch tokens, which the server does not store.
 ///
 /// A call fails with [`WayError::Gone`] if the server is unreachable, sealed, overloaded or redirects, or if a file is
 /// missing. It fails with [`WayError::Refused`] if the server denies it, if its certificate is not trusted, or if a
@@ -40,6 +39,8 @@ const AEADS: [&str; 4] =
 ///
 /// let provider = TransitProvider::new("https://vault:8200", "nodeseal", Login::token_file("/run/vault/token"))
 ///     .ca_file("/etc/vault/ca.pem")
+///     .client_cert("/etc/vault/node.pem", "/run/credentials/node.key")
+///     .proxy("http://proxy:3128")
 ///     .namespace("team-a")
 ///     .mount("keys/transit");
 /// ```
@@ -59,9 +60,13 @@ struct Answer<T> {
 
 #[derive(Deserialize)]
 struct Key {
-    #[serde(rename = "type")]
-    kind: String,
     latest_version: u64,
+}
+
+#[derive(Deserialize)]
+struct Token {
+    /// It is 0 for no limit, and negative after the last use.
+    num_uses: i64,
 }
 
 #[derive(Deserialize)]
@@ -78,26 +83,53 @@ struct Decrypted {
 struct Session<'a> {
     provider: &'a TransitProvider,
     server: Server,
-    token: Zeroizing<String>,
+    token: Option<Zeroizing<String>>,
 }
 
 impl TransitProvider {
     /// Returns a provider for the Transit key `key` of the server at `address`, such as `https://vault:8200`. Plain
-    /// `http` is accepted only for a loopback address, as that of a local agent. No proxy is used. The first call
-    /// reports a malformed setting.
+    /// `http` is accepted only for a loopback address, as that of a local agent. `unix://` is not supported. The first
+    /// call reports a malformed setting.
     ///
     /// [The type](TransitProvider#examples) has an example of this and the other settings.
     #[must_use]
     pub fn new(address: &str, key: &str, login: Login) -> Self {
         let (address, timeout) = (address.to_owned(), Duration::from_secs(10));
-        let server = Settings { address, ca_file: None, namespace: None, timeout };
+        let server = Settings {
+            address,
+            ca_file: None,
+            client_cert: None,
+            proxy: None,
+            namespace: None,
+            timeout,
+        };
         Self { server, login, login_mount: None, mount: "transit".to_owned(), key: key.to_owned() }
     }
 
-    /// Trusts the certificates in this PEM file, in place of the system's.
+    /// Trusts the certificates in this file, in PEM or DER, in place of the system's CAs. One of them may be the server's own, such as
+    /// a self-signed one. The host's name and the dates are checked in any case.
     #[must_use]
     pub fn ca_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.server.ca_file = Some(path.into());
+        self
+    }
+
+    /// Shows this certificate to a server that demands one. Both files are in PEM or DER, and are read at each call.
+    #[must_use]
+    pub fn client_cert(
+        mut self,
+        cert_file: impl Into<PathBuf>,
+        key_file: impl Into<PathBuf>,
+    ) -> Self {
+        self.server.client_cert = Some((cert_file.into(), key_file.into()));
+        self
+    }
+
+    /// Reaches the server through this proxy, such as `http://proxy:3128`, which sees only TLS. A loopback address is never proxied.
+    /// By default, no proxy is used: see [`proxy_from_env`].
+    #[must_use]
+    pub fn proxy(mut self, url: &str) -> Self {
+        self.server.proxy = Some(url.to_owned());
         self
     }
 
@@ -137,6 +169,19 @@ impl TransitProvider {
         Ok(Session { provider: self, server, token })
     }
 
+    /// Makes the requests of one call, and then keeps a token from a file alive.
+    fn in_session<T>(
+        &self,
+        requests: impl FnOnce(&Session<'_>) -> Result<T, Failure>,
+    ) -> Result<T, WayError> {
+        let session = self.log_in()?;
+        let answer = requests(&session)?;
+        if let Some(token) = session.token().filter(|_| self.login.keeps_token()) {
+            session.server.renew(token);
+        }
+        Ok(answer)
+    }
+
     fn path(&self, action: &str) -> Result<String, WayError> {
         if self.key.contains('/') {
             return Err(refused("the key's name has a slash: set the mount apart from it"));
@@ -145,29 +190,14 @@ impl TransitProvider {
     }
 }
 
-impl Drop for Session<'_> {
-    /// Otherwise each call would leave a token that is valid for a month, by default.
-    fn drop(&mut self) {
-        if self.provider.login.issues_tokens() {
-            self.server.revoke(&self.token);
-        }
-    }
-}
-
 impl Session<'_> {
+    fn token(&self) -> Option<&str> {
+        self.token.as_deref().map(String::as_str)
+    }
+
     fn call<T: DeserializeOwned>(&self, action: &str, fields: &[[&str; 2]]) -> Result<T, Failure> {
         let path = self.provider.path(action)?;
-        self.server.call(&path, Some(&self.token), fields).map(|Answer { data }| data)
-    }
-
-    fn key(&self) -> Result<Key, WayError> {
-        match self.call("keys", &[]) {
-            Err(Failure { status: Some(404), .. }) => Err(refused(&format!(
-                "the server has no {}: create that key, or correct its name, mount or namespace",
-                self.provider.path("keys")?
-            ))),
-            key => Ok(key?),
-        }
+        self.server.call(&path, self.token(), fields).map(|Answer { data }| data)
     }
 
     fn decrypt(&self, context: &[u8], ciphertext: &str) -> Result<Decrypted, Failure> {
@@ -177,31 +207,27 @@ impl Session<'_> {
 }
 
 impl Provider for TransitProvider {
-    /// Refuses a key that is missing or takes no associated data, and proves that another context does not decrypt.
+    /// Refuses a key that is missing, and proves that another context does not decrypt.
     fn wrap(&self, context: &[u8], secret: &SecretKey) -> Result<Vec<u8>, WayError> {
-        let session = self.log_in()?;
-        // First, because a policy that grants `create` would make a missing key.
-        let Key { kind, .. } = session.key()?;
-        if !AEADS.contains(&&*kind) {
-            return Err(refused(&format!(
-                "a key of the type {kind:?} takes no associated data: use aes256-gcm96"
-            )));
-        }
         let plaintext = Zeroizing::new(Base64::encode_string(secret.expose()));
         let fields =
             [["plaintext", &plaintext], ["associated_data", &Base64::encode_string(context)]];
-        let Encrypted { ciphertext } = session.call("encrypt", &fields)?;
-        match session.decrypt(&[context, b"?"].concat(), &ciphertext) {
-            Err(Failure { status: Some(400), .. }) => Ok(ciphertext.into_bytes()),
-            Err(failure) => Err(failure.into()),
-            Ok(_) => Err(refused("the server ignores associated data: upgrade it")),
-        }
+        self.in_session(|session| {
+            // First, because a policy that grants `create` would make a missing key.
+            session.call::<Key>("keys", &[])?;
+            let Encrypted { ciphertext } = session.call("encrypt", &fields)?;
+            match session.decrypt(&[context, b"?"].concat(), &ciphertext) {
+                Err(Failure { status: Some(400), .. }) => Ok(ciphertext.into_bytes()),
+                Err(failure) => Err(failure),
+                Ok(_) => Err(refused("the key or the server ignores associated data: use aes256-gcm96, or upgrade the server").into()),
+            }
+        })
     }
 
     fn unwrap(&self, context: &[u8], blob: &[u8]) -> Result<SecretKey, WayError> {
         let ciphertext = str::from_utf8(blob).ok().filter(|_| version(blob).is_some());
         let ciphertext = ciphertext.ok_or(WayError::Wrong)?;
-        let Decrypted { plaintext } = self.log_in()?.decrypt(context, ciphertext)?;
+        let Decrypted { plaintext } = self.in_session(|it| it.decrypt(context, ciphertext))?;
         let mut is_whole = false;
         let secret = SecretKey::init(|bytes| {
             let len = bytes.len();
@@ -210,10 +236,34 @@ impl Provider for TransitProvider {
         is_whole.then_some(secret).ok_or(WayError::Wrong)
     }
 
-    /// Returns `true` if the key has a later version. Returns `false` if the server does not say.
     fn is_stale(&self, blob: &[u8]) -> bool {
-        let latest = || self.log_in()?.key().map(|key| key.latest_version);
-        version(blob).is_some_and(|version| latest().is_ok_and(|latest| version < latest))
+        self.try_is_stale(blob).unwrap_or(true)
+    }
+
+    /// Returns `true` if the key has a later version.
+    fn try_is_stale(&self, blob: &[u8]) -> Result<bool, WayError> {
+        let Some(version) = version(blob) else { return Ok(false) };
+        Ok(version < self.in_session(|it| it.call::<Key>("keys", &[]))?.latest_version)
+    }
+
+    /// Refuses a token from a file that has a limited number of uses.
+    fn check_enrollment(&self) -> Result<(), WayError> {
+        if !self.login.keeps_token() {
+            return Ok(());
+        }
+        let session = self.log_in()?;
+        match session
+            .server
+            .call("auth/token/lookup-self", session.token(), &[])
+            .map_err(WayError::from)
+        {
+            // A policy may forbid the question. If the token is no good at all, the enrollment says so.
+            Ok(Answer { data: Token { num_uses: 0 } }) | Err(WayError::Refused(_)) => Ok(()),
+            Ok(_) => Err(refused(
+                "the token has a limited number of uses, after which the node is locked out: create one without -use-limit",
+            )),
+            Err(outage) => Err(outage),
+        }
     }
 }
 

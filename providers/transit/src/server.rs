@@ -1,28 +1,35 @@
 //! Requests to the server, and the meaning of their failures.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::io::ErrorKind;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use nodeseal::keyring::WayError;
+use rustls::AlertDescription as Alert;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use ureq::Agent;
-use ureq::http::{HeaderValue, Request, Uri};
-use ureq::tls::{Certificate, PemItem, TlsConfig, parse_pem};
+use ureq::http::{HeaderValue, Request, Response};
+use ureq::unversioned::resolver::DefaultResolver;
+use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
+use ureq::{Agent, AsSendBody, Body};
 use zeroize::Zeroizing;
 
+use crate::route::Route;
+use crate::tls::Tls;
 use crate::{files, refused};
 
 /// The fields of a request that no error may repeat.
 const SECRET: [&str; 3] = ["plaintext", "secret_id", "jwt"];
+/// The longest wait for a token's renewal, on which the call's result does not depend.
+const RENEWAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 pub(crate) struct Settings {
     pub(crate) address: String,
     pub(crate) ca_file: Option<PathBuf>,
+    pub(crate) client_cert: Option<(PathBuf, PathBuf)>,
+    pub(crate) proxy: Option<String>,
     pub(crate) namespace: Option<String>,
     pub(crate) timeout: Duration,
 }
@@ -31,6 +38,9 @@ pub(crate) struct Server {
     agent: Agent,
     address: String,
     namespace: Option<String>,
+    timeout: Duration,
+    /// What to do if the server's certificate is not trusted. Plain HTTP has none.
+    advice: Option<&'static str>,
 }
 
 pub(crate) struct Failure {
@@ -47,21 +57,26 @@ struct Errors {
 impl Server {
     pub(crate) fn new(settings: &Settings) -> Result<Self, WayError> {
         let address = settings.address.trim_end_matches('/').to_owned();
-        let roots = if uses_tls(&address)? { roots(settings)? } else { Vec::new() };
-        let crypto = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let tls = TlsConfig::builder()
-            .root_certs(roots.into())
-            .unversioned_rustls_crypto_provider(crypto);
-        // A redirect's target or a proxy would get the token.
-        let config = Agent::config_builder()
-            .max_redirects(0)
-            .proxy(None)
-            .http_status_as_error(false)
-            .timeout_global(Some(settings.timeout))
-            .tls_config(tls.build());
+        let route = Route::to(&address)?;
         let namespace = settings.namespace.as_deref().map(|it| checked("namespace", it));
         let namespace = namespace.transpose()?.map(str::to_owned);
-        Ok(Self { agent: config.build().new_agent(), address, namespace })
+        // A redirect's target would get the token.
+        let config = Agent::config_builder()
+            .max_redirects(0)
+            .proxy(route.through(settings.proxy.as_deref())?)
+            .http_status_as_error(false)
+            .build();
+        let plain = ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default());
+        let (advice, agent) = if route.uses_tls {
+            let tls = Tls::new(settings.ca_file.as_deref(), settings.client_cert.as_ref())?;
+            (
+                Some(tls.advice),
+                Agent::with_parts(config, plain.chain(tls), DefaultResolver::default()),
+            )
+        } else {
+            (None, Agent::with_parts(config, plain, DefaultResolver::default()))
+        };
+        Ok(Self { agent, address, namespace, timeout: settings.timeout, advice })
     }
 
     /// Reads `path`, or posts `fields` to it.
@@ -72,7 +87,7 @@ impl Server {
         fields: &[[&str; 2]],
     ) -> Result<T, Failure> {
         let (status, body) =
-            self.exchange(path, token, Some(fields).filter(|it| !it.is_empty()))?;
+            self.exchange(path, token, Some(fields).filter(|it| !it.is_empty()), self.timeout)?;
         let failure = |error| Failure { status: Some(status), error };
         if status == 200 {
             // The parser's own error may quote the answer.
@@ -89,10 +104,13 @@ impl Server {
         } else {
             &told
         };
-        let why = format!("{path}: HTTP {status} {told}");
+        // The cause comes first, because a long error is cut short.
+        let cause = self.cause(status, told, token, fields);
+        let cause = cause.map_or_else(String::new, |it| format!("{it}: "));
+        let why = format!("{cause}{path}: HTTP {status} {told}");
         Err(failure(match status {
             300..400 => WayError::Gone(format!(
-                "{path}: the server redirects, which is not followed: use the active server's address"
+                "the server redirects, as during a fail-over: try again; if that lasts, name a server that forwards requests: {path}"
             )),
             // These are a replica that lags, a rate limit, and servers that stand by.
             408 | 412 | 429 | 472 | 473 | 500.. => WayError::Gone(why),
@@ -100,9 +118,61 @@ impl Server {
         }))
     }
 
-    /// Revokes a token if the server lets it. A batch token cannot be revoked.
-    pub(crate) fn revoke(&self, token: &str) {
-        drop(self.exchange("auth/token/revoke-self", Some(token), Some(&[])));
+    /// Returns the likely cause of a failure for which the server's own words mislead.
+    fn cause(
+        &self,
+        status: u16,
+        told: &str,
+        token: Option<&str>,
+        fields: &[[&str; 2]],
+    ) -> Option<&'static str> {
+        let field = |name| fields.iter().find(|it| it[0] == name).map(|it| it[1]);
+        // A server can issue such a secret, so it is sent all the same.
+        let is_decorated = |secret: Option<&str>| {
+            secret.is_some_and(|it| it.trim_end_matches('=').contains(['=', '\'']))
+        };
+        let (secret_id, jwt) = (field("secret_id"), field("jwt"));
+        Some(match status {
+            400 if told.contains("message authentication failed") => {
+                "the slot was made with other settings or another key"
+            }
+            500 if told.contains("active cluster node not found") => {
+                "the servers may be in a fail-over, so try again"
+            }
+            400 | 403 | 404 | 500 if self.address.ends_with("/v1") => {
+                "remove /v1 from the end of the address"
+            }
+            400 | 403 | 500 if is_decorated(token) => {
+                "the token file must hold only the token, without a name or quotes"
+            }
+            400 | 403 | 500 if is_decorated(secret_id) => {
+                "the secret ID file must hold only that ID, without a name or quotes"
+            }
+            400 | 403 | 500 if is_decorated(jwt) => {
+                "the service account token file must hold only the token, without a name or quotes"
+            }
+            400 if secret_id.is_some() => {
+                "the secret ID may be spent or expired, so limit neither its uses nor its lifetime"
+            }
+            403 if secret_id.is_some() => {
+                "check the login's mount, and whether the role is locked out"
+            }
+            400 | 403 if token.or(jwt).is_none() && told.contains("permission denied") => {
+                "no login is set, and no agent has added a token that is allowed"
+            }
+            404 if fields.is_empty() => "create the key, or correct its name, mount or namespace",
+            _ => return None,
+        })
+    }
+
+    /// Extends the life of a token, if the server allows that.
+    pub(crate) fn renew(&self, token: &str) {
+        drop(self.exchange(
+            "auth/token/renew-self",
+            Some(token),
+            Some(&[]),
+            self.timeout.min(RENEWAL),
+        ));
     }
 
     fn exchange(
@@ -110,6 +180,7 @@ impl Server {
         path: &str,
         token: Option<&str>,
         posted: Option<&[[&str; 2]]>,
+        timeout: Duration,
     ) -> Result<(u16, Zeroizing<Vec<u8>>), WayError> {
         let mut request = Request::builder()
             .method(if posted.is_none() { "GET" } else { "POST" })
@@ -132,11 +203,11 @@ impl Server {
             let fields = BTreeMap::from_iter(fields.iter().map(|[name, value]| (name, value)));
             serde_json::to_writer(&mut *body, &fields).map_err(|error| unsendable(&error))?;
             let request = request.header("Content-Type", "application/json").body(&body[..]);
-            self.agent.run(request.map_err(|error| unsendable(&error))?)
+            self.run(request.map_err(|error| unsendable(&error))?, timeout)
         } else {
-            self.agent.run(request.body(()).map_err(|error| unsendable(&error))?)
+            self.run(request.body(()).map_err(|error| unsendable(&error))?, timeout)
         };
-        let (head, body) = sent.map_err(|error| self.unreached(&error))?.into_parts();
+        let (head, body) = sent?.into_parts();
         let body = files::read_all(body.into_reader());
         Ok((
             head.status.as_u16(),
@@ -144,18 +215,50 @@ impl Server {
         ))
     }
 
+    fn run(
+        &self,
+        request: Request<impl AsSendBody>,
+        timeout: Duration,
+    ) -> Result<Response<Body>, WayError> {
+        let request = self.agent.configure_request(request).timeout_global(Some(timeout)).build();
+        self.agent.run(request).map_err(|error| self.unreached(&error))
+    }
+
     fn unreached(&self, error: &ureq::Error) -> WayError {
-        let tls = match error {
-            ureq::Error::Rustls(error) => Some(error),
-            ureq::Error::Io(error) => error.get_ref().and_then(|it| it.downcast_ref()),
-            _ => None,
+        let (tls, io) = match error {
+            ureq::Error::Rustls(error) => (Some(error), None),
+            ureq::Error::Io(error) => {
+                (error.get_ref().and_then(|it| it.downcast_ref()), Some(error.kind()))
+            }
+            _ => (None, None),
         };
-        match tls {
-            Some(error @ rustls::Error::InvalidCertificate(_)) => refused(&format!(
-                "{}: check the CA file and the host's name: {error}",
-                self.address
+        let route = if self.agent.config().proxy().is_some() { ", through its proxy" } else { "" };
+        let at = format!("{}{route}", self.address);
+        match (tls, io, self.advice) {
+            (Some(error @ rustls::Error::InvalidCertificate(_)), _, Some(advice)) => {
+                refused(&format!("{at}: {advice}: {error}"))
+            }
+            (
+                Some(
+                    error @ rustls::Error::AlertReceived(
+                        Alert::CertificateRequired
+                        | Alert::BadCertificate
+                        | Alert::UnknownCA
+                        | Alert::CertificateExpired
+                        | Alert::HandshakeFailure,
+                    ),
+                ),
+                ..,
+            ) => refused(&format!(
+                "{at}: the server probably demands a client certificate that it trusts: {error}"
             )),
-            _ => WayError::Gone(format!("{}: {error}", self.address)),
+            // Such a server may close the connection before its alert is read.
+            (_, Some(ErrorKind::BrokenPipe | ErrorKind::ConnectionReset), Some(_)) => {
+                WayError::Gone(format!(
+                    "{at}: the server has hung up, as it does if a client certificate is missing or not trusted: {error}"
+                ))
+            }
+            _ => WayError::Gone(format!("{at}: {error}")),
         }
     }
 }
@@ -174,46 +277,13 @@ impl From<Failure> for WayError {
 
 /// Returns a path without its outer slashes, if it cannot change the meaning of a URL.
 pub(crate) fn checked<'a>(what: &str, path: &'a str) -> Result<&'a str, WayError> {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.@".contains(&byte);
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.@:+~".contains(&byte);
     let is_name = |it: &str| !it.is_empty() && !it.ends_with('.') && it.bytes().all(is_plain);
     let path = path.trim_matches('/');
     if path.len() > 1024 || !path.split('/').all(is_name) {
         return Err(refused(&format!(
-            "the {what} must be up to 1,024 letters, digits and `-_.@/`, and no part may end in a dot"
+            "the {what} must be up to 1,024 letters, digits and `-_.@:+~/`, and no part may end in a dot"
         )));
     }
     Ok(path)
-}
-
-fn uses_tls(address: &str) -> Result<bool, WayError> {
-    let uri = address.parse::<Uri>().ok().filter(|_| !address.contains(['@', '?', '#']));
-    let is_local = |host: &str| {
-        host == "localhost"
-            || host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
-    };
-    match uri.as_ref().and_then(|uri| uri.scheme_str().zip(uri.host())) {
-        Some(("https", _)) => Ok(true),
-        Some(("http", host)) if is_local(host) => Ok(false),
-        Some(("http", _)) => Err(refused("plain http would reveal the token: use https")),
-        _ => {
-            Err(refused("the address must look like https://vault:8200, without a user or a query"))
-        }
-    }
-}
-
-fn roots(settings: &Settings) -> Result<Vec<Certificate<'static>>, WayError> {
-    let Some(path) = &settings.ca_file else {
-        let found = rustls_native_certs::load_native_certs().certs;
-        let found = Vec::from_iter(found.iter().map(|it| Certificate::from_der(it).to_owned()));
-        let none = || refused("the system trusts no CA: name a CA file");
-        return Some(found).filter(|it| !it.is_empty()).ok_or_else(none);
-    };
-    let pem = files::text("CA", path)?;
-    let found = Vec::from_iter(parse_pem(pem.as_bytes()).filter_map(|item| match item {
-        Ok(PemItem::Certificate(certificate)) => Some(certificate),
-        _ => None,
-    }));
-    Some(found)
-        .filter(|it| !it.is_empty())
-        .ok_or_else(|| refused("the CA file has no PEM certificate"))
 }

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot set itself up fails")]
 
 mod mock;
+mod reach;
 mod vault;
 
 use std::fs::File;
@@ -32,4 +33,13 @@ fn is_refused<T>(result: Result<T, WayError>) -> bool {
 
 fn is_gone<T>(result: Result<T, WayError>) -> bool {
     matches!(result, Err(WayError::Gone(_)))
+}
+
+/// Returns the error of a call as an operator sees it, which is cut short.
+fn said<T>(result: Result<T, WayError>) -> String {
+    result.err().unwrap().to_string()
+}
+
+fn utf16(text: &str) -> Vec<u8> {
+    format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
 }

@@ -122,20 +122,28 @@ fn a_silent_server_and_an_endless_answer_are_outages_and_a_short_secret_is_wrong
 fn a_token_file_is_read_as_people_save_it_and_bad_settings_send_nothing() {
     let (address, requests) = always("200 OK", PLAIN);
     let (provider, file) = with_token(&address);
-    write(file.path(), format!("\u{feff}{TOKEN}\r\n"));
-    assert!(opens(&provider, BLOB));
-    assert!(requests.recv().unwrap().contains(&format!("x-vault-token: {TOKEN}\r\n")));
+    for saved in [format!("\u{feff}{TOKEN}\r\n").into_bytes(), utf16(&format!("{TOKEN}\r\n"))] {
+        write(file.path(), saved);
+        assert!(opens(&provider, BLOB));
+        for path in ["decrypt/k", "renew-self"] {
+            let request = requests.recv().unwrap();
+            assert!(
+                request.contains(path) && request.contains(&format!("x-vault-token: {TOKEN}\r\n"))
+            );
+        }
+    }
 
     let named = |key| TransitProvider::new(&address, key, Login::token_file(file.path()));
     // This address is no loopback one, but would reach the same server.
     let at = |address: String| TransitProvider::new(&address, "k", Login::token_file(file.path()));
     let bad = [named(""), named("a/b"), named("k?x"), provider.clone().mount("a/../sys")];
-    let addresses = [("127.0.0.1", "0.0.0.0"), ("//", "//user:password@"), ("http://", "")];
+    let addresses =
+        [("127.0.0.1", "0.0.0.0"), ("//", "//user:password@"), ("http://", ""), ("http:", "unix:")];
     for provider in bad.into_iter().chain(addresses.map(|(from, to)| at(address.replace(from, to))))
     {
         assert!(is_refused(provider.unwrap(CONTEXT, BLOB)), "{provider:?}");
     }
-    for bytes in [&b"two words"[..], b"\xff\xfet\0"] {
+    for bytes in [&b"two words"[..], b"t\0o\0", b"\xe9"] {
         write(file.path(), bytes);
         assert!(is_refused(provider.unwrap(CONTEXT, BLOB)));
     }
@@ -143,4 +151,14 @@ fn a_token_file_is_read_as_people_save_it_and_bad_settings_send_nothing() {
     assert!(is_gone(provider.unwrap(CONTEXT, BLOB)));
     assert!(matches!(provider.unwrap(CONTEXT, b"other"), Err(WayError::Wrong)));
     assert!(requests.try_recv().is_err());
+}
+
+#[test]
+fn a_slot_is_not_fresh_and_a_token_not_fit_unless_the_server_says_so() {
+    for status in ["429 X", "503 X", "403 X", "200 OK"] {
+        let (provider, _file) = with_token(&always(status, "{}").0);
+        assert!(provider.try_is_stale(BLOB).is_err() && provider.is_stale(BLOB), "{status}");
+    }
+    assert!(!with_token(&always("200 OK", KEY).0).0.try_is_stale(BLOB).unwrap());
+    assert!(is_gone(with_token(&always("429 X", "{}").0).0.check_enrollment()));
 }

@@ -16,8 +16,9 @@ fn with(vault: &Vault, key: &str, login: Login) -> TransitProvider {
     TransitProvider::new(Vault::ADDRESS, key, login).ca_file(vault.ca())
 }
 
-fn app_role(vault: &Vault) -> TransitProvider {
+pub(crate) fn app_role(vault: &Vault) -> TransitProvider {
     with(vault, "nodeseal", Login::app_role(&vault.read("role-id"), vault.path("secret-id")))
+        .login_mount("nodeseal")
 }
 
 #[test]
@@ -72,14 +73,14 @@ fn enrollment_takes_only_a_key_that_exists_and_binds_the_context() {
     Vault::with(|vault| {
         vault.run(
             "echo root >token; vault write transit/keys/rsa type=rsa-2048; vault write transit/keys/derived derived=true
-             vault secrets enable -path=a/b transit; vault write a/b/keys/chacha type=chacha20-poly1305",
+             vault secrets enable -path=a/b:+~ transit; vault write a/b:+~/keys/chacha type=chacha20-poly1305",
         );
         let of = |key| with(vault, key, Login::token_file(vault.path("token")));
         for key in ["missing", "rsa", "derived"] {
             assert!(is_refused(of(key).wrap(CONTEXT, &secret())), "{key}");
         }
         assert!(!vault.run("vault list transit/keys").contains("missing"));
-        let mounted = of("chacha").mount("a/b");
+        let mounted = of("chacha").mount("a/b:+~");
         assert!(opens(&mounted, &mounted.wrap(CONTEXT, &secret()).unwrap()));
     });
 }
@@ -95,6 +96,69 @@ fn an_expired_token_is_refused_until_its_file_has_a_new_one() {
         assert!(is_refused(provider.unwrap(CONTEXT, &blob)));
         vault.run("vault token create -policy=nodeseal -field=token >token");
         assert!(opens(&provider, &blob));
+    });
+}
+
+#[test]
+#[ignore = "needs vault, unshare and ip"]
+fn each_call_renews_a_token_and_enrollment_refuses_only_one_with_limited_uses() {
+    Vault::with(|vault| {
+        let provider = with(vault, "nodeseal", Login::token_file(vault.path("token")));
+        let create = |options| {
+            vault.run(&format!("vault token create -policy=nodeseal {options} -field=token >token"))
+        };
+        let blob = app_role(vault).wrap(CONTEXT, &secret()).unwrap();
+        let is_renewed = || vault.run("vault token lookup $(cat token)").contains("last_renewal");
+        let calls: [&dyn Fn() -> bool; 3] =
+            [&|| opens(&provider, &blob), &|| !provider.is_stale(&blob), &|| {
+                provider.wrap(CONTEXT, &secret()).is_ok()
+            }];
+        for call in calls {
+            create("-orphan -period=1h");
+            assert!(!is_renewed() && call() && is_renewed());
+        }
+        for options in ["-ttl=5m -renewable=false", "-type=batch", "-no-default-policy"] {
+            create(options);
+            assert!(provider.check_enrollment().is_ok() && opens(&provider, &blob), "{options}");
+        }
+        for options in ["-use-limit=1", "-use-limit=1000"] {
+            create(options);
+            assert!(is_refused(provider.check_enrollment()), "{options}");
+        }
+        assert!(provider.wrap(CONTEXT, &secret()).is_ok(), "a daily renewal refuses nothing");
+    });
+}
+
+#[test]
+#[ignore = "needs vault, unshare and ip"]
+fn an_error_points_at_the_setting_or_file_that_has_caused_it() {
+    Vault::with(|vault| {
+        let blob = app_role(vault).wrap(CONTEXT, &secret()).unwrap();
+        assert!(said(app_role(vault).unwrap(b"other", &blob)).contains("settings"));
+        let (token, id) = (
+            vault.run("vault token create -policy=nodeseal -field=token"),
+            vault.read("secret-id"),
+        );
+        let login = Login::token_file(vault.path("token"));
+        for form in ["NAME=@\n", "'@'", "\"@\"", "export NAME=@"] {
+            write(&vault.path("token"), form.replace('@', &token));
+            write(&vault.path("secret-id"), form.replace('@', &id));
+            let error = said(with(vault, "nodeseal", login.clone()).unwrap(CONTEXT, &blob));
+            assert!(error.contains("token file") && !error.contains(&token), "{error}");
+            let error = said(app_role(vault).unwrap(CONTEXT, &blob));
+            assert!(error.contains("secret ID file") && !error.contains(&id), "{error}");
+        }
+        write(&vault.path("token"), token);
+        let doubled = TransitProvider::new(&format!("{}/v1/", Vault::ADDRESS), "nodeseal", login);
+        assert!(said(doubled.ca_file(vault.ca()).wrap(CONTEXT, &secret())).contains("remove /v1"));
+        assert!(
+            said(with(vault, "nodeseal", Login::by_agent()).unwrap(CONTEXT, &blob))
+                .contains("no login")
+        );
+
+        vault.run("vault write -field=secret_id auth/nodeseal/role/node-1/secret-id num_uses=1 >secret-id");
+        assert!(opens(&app_role(vault), &blob));
+        assert!(said(app_role(vault).unwrap(CONTEXT, &blob)).contains("spent"));
     });
 }
 
