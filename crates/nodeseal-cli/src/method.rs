@@ -6,17 +6,20 @@
 pub(crate) mod device;
 pub(crate) mod link;
 pub(crate) mod settings;
+pub(crate) mod transit;
 mod trust;
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use nodeseal::keyring::{SlotInfo, WayError};
+use nodeseal::{Keyring, LockPolicy, Opened};
 use serde::Serialize;
 
 use crate::fail::{Failure, Result};
 use crate::key::Key;
-use crate::{keys, stdio};
+use crate::keys;
+use crate::stdio::{self, Readings};
 use settings::Saved;
 
 /// The name of the passphrase among the methods.
@@ -67,7 +70,7 @@ impl Unlock {
                 );
                 return Err(nodeseal::Error::KeyRequired.into());
             }
-            return stdio::passphrase(file, "passphrase").map(|it| Some(Key::Passphrase(it)));
+            return passphrase(file, dir).map(Some);
         }
         // Opening the key file reports why it cannot be read.
         let all = if key_file.is_none() { names(dir).unwrap_or_default() } else { Vec::new() };
@@ -98,6 +101,18 @@ impl Unlock {
             Allowed::None => false,
         }
     }
+}
+
+/// Reads a passphrase from `file`. If that has two readings, it returns the one that opens the key file in `dir`.
+pub(crate) fn passphrase(file: &Path, dir: &Path) -> Result<Key> {
+    let Readings { bytes, text, differ } = stdio::passphrase(file)?;
+    let opens = || {
+        let opened =
+            Keyring::open_read_only(dir, &keys::inspect(dir).ok()?.identity, LockPolicy::Locked);
+        let Ok(Opened::Locked(locked)) = opened else { return None };
+        locked.unlock(&text).ok()
+    };
+    Ok(Key::Passphrase(if differ && opens().is_some() { text } else { bytes }))
 }
 
 /// Returns the names of the methods of the key file in `dir`, in the order of their slots.

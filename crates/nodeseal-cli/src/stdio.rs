@@ -16,7 +16,7 @@ use crate::shown::{Shown, in_json};
 pub(crate) use input::{
     bounded, card, is_stdin, key, new_unlock_key, payload, secret, terminal, unlock_key,
 };
-pub(crate) use phrase::{as_passphrase, key_or_passphrase, new_passphrase, passphrase, pin};
+pub(crate) use phrase::{Readings, key_or_passphrase, new_passphrase, passphrase, pin};
 
 /// Writes to standard output.
 pub(crate) fn write_out(bytes: &[u8]) -> Result<()> {

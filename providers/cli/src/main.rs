@@ -6,11 +6,11 @@ use std::sync::mpsc::channel;
 use std::thread;
 
 use nodeseal::keyring::{Provider, WayError};
-use nodeseal_cli::{Connection, Device, TransitKey};
+use nodeseal_cli::{Connection, Device, Hardware, TransitKey};
 use nodeseal_kms::KmsProvider;
 use nodeseal_pkcs11::Pkcs11Provider;
 use nodeseal_tpm::{Policy, TpmProvider};
-use nodeseal_transit::{Login, TransitProvider};
+use nodeseal_transit::{Login, TransitProvider, proxy_from_env};
 
 fn connect(to: Connection) -> Result<Arc<dyn Provider>, WayError> {
     Ok(match to.device {
@@ -32,26 +32,30 @@ fn connect(to: Connection) -> Result<Arc<dyn Provider>, WayError> {
             // It gives up before the command does, so that its reason is shown.
             Arc::new(KmsProvider::new(plugin.socket, &ids).waiting(to.timeout * 4 / 5))
         }
-        Device::Transit(key) => Arc::new(transit(*key)?.timeout(to.timeout * 4 / 5)),
+        Device::Transit(key) => Arc::new(transit(*key).timeout(to.timeout * 4 / 5)),
         _ => return Err(WayError::Gone("this build has no provider for it".to_owned())),
     })
 }
 
-fn transit(it: TransitKey) -> Result<TransitProvider, WayError> {
+fn transit(it: TransitKey) -> TransitProvider {
     let login =
         match (it.token_file, it.role_id.zip(it.secret_id_file), it.kubernetes_role, it.jwt_file) {
             (Some(file), ..) => Login::token_file(file),
             (_, Some((id, file)), ..) => Login::app_role(&id, file),
             (.., Some(role), Some(file)) => Login::kubernetes_from(&role, file),
             (.., Some(role), None) => Login::kubernetes(&role),
-            _ => return Err(WayError::Refused("its settings name no login".to_owned())),
+            _ => Login::by_agent(),
         };
     let mut provider = TransitProvider::new(&it.address, &it.key, login).mount(&it.mount);
     provider = it.ca_file.iter().fold(provider, TransitProvider::ca_file);
     provider = it.namespace.as_deref().into_iter().fold(provider, TransitProvider::namespace);
-    Ok(it.login_mount.as_deref().into_iter().fold(provider, TransitProvider::login_mount))
+    provider = it.proxy.as_deref().into_iter().fold(provider, TransitProvider::proxy);
+    if let Some((certificate, key)) = it.client_cert_file.zip(it.client_key_file) {
+        provider = provider.client_cert(certificate, key);
+    }
+    it.login_mount.as_deref().into_iter().fold(provider, TransitProvider::login_mount)
 }
 
 fn main() -> ExitCode {
-    nodeseal_cli::run_with(connect)
+    nodeseal_cli::run_with(Hardware { connect, proxy_for: proxy_from_env })
 }

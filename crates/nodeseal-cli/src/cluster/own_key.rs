@@ -6,7 +6,7 @@ use nodeseal::{LockRecord, RecoveryKey, UnlockKey};
 
 use super::session::Session;
 use crate::fail::{Failure, Result};
-use crate::stdio;
+use crate::stdio::Readings;
 
 const PREFIXES: [&[u8]; 2] = [b"SWMKEY-", b"NSRECOVERY-"];
 /// More bytes than the text of a key takes, even if it is wrapped and indented.
@@ -17,8 +17,9 @@ pub(super) fn refuse(session: &Session, payload: &[u8]) -> Result<()> {
     let record = session.keyring().lock_record();
     // Trying a passphrase is slow, so only a command that has already taken that time does it.
     let is_passphrase = || {
-        let phrase = stdio::as_passphrase(payload).filter(|_| session.is_opened_by_passphrase());
-        phrase.is_some_and(|phrase| session.keyring().drill(Way::key(phrase)).is_ok())
+        let opens = |phrase| session.keyring().drill(Way::key(phrase)).is_ok();
+        let readings = Readings::of(payload).ok().filter(|_| session.is_opened_by_passphrase());
+        readings.is_some_and(|it| opens(it.bytes) || it.differ && opens(it.text))
     };
     if holds_key(&record, payload) || is_passphrase() {
         let why = "the payload holds a key of this store, so every task that gets it could open the store: \

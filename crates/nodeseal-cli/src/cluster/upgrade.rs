@@ -82,10 +82,16 @@ pub(super) fn run(command: &Upgrade) -> Result<ExitCode> {
     })?;
     crate::spare::report(&files.keys);
     let key = command.unlock_key_file.as_deref().map(stdio::unlock_key).transpose()?;
-    let phrases = command.passphrase_file.iter().map(|file| stdio::passphrase(file, "passphrase"));
+    let phrases = command.passphrase_file.iter().map(|file| stdio::passphrase(file));
     let phrases = phrases.collect::<Result<Vec<_>>>()?;
+    let differ = phrases.iter().any(|it| it.differ);
+    let (phrases, texts): (Vec<_>, Vec<_>) =
+        phrases.into_iter().map(|it| (it.bytes, it.text)).unzip();
     let attempt = |key: Option<&UnlockKey>| {
-        let done = command.wait.in_turn(&files.dir, || command.attempt(key, &phrases));
+        let done = command.wait.in_turn(&files.dir, || match command.attempt(key, &phrases) {
+            Err(Failure::Library(Error::WrongKey)) if differ => command.attempt(key, &texts),
+            done => done,
+        });
         done.map(|(upgraded, _)| upgraded)
     };
     let upgraded = match (attempt(key.as_ref()), stdio::terminal()) {

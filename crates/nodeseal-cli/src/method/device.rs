@@ -10,11 +10,19 @@ use nodeseal::keyring::{Provider, WayError};
 use nodeseal::secret::SecretBytes;
 use serde::{Deserialize, Serialize};
 
+use super::transit::TransitKey;
+
 /// The drivers of this build.
 pub(crate) static HARDWARE: OnceLock<Hardware> = OnceLock::new();
 
-/// Returns the provider for a device. The drivers need C libraries or an async runtime.
-pub type Hardware = fn(Connection) -> Result<Arc<dyn Provider>, WayError>;
+/// The drivers for devices, which need C libraries or an async runtime.
+#[derive(Debug, Clone, Copy)]
+pub struct Hardware {
+    /// Returns the provider for a device.
+    pub connect: fn(Connection) -> Result<Arc<dyn Provider>, WayError>,
+    /// Returns the proxy that the environment names for a server's address.
+    pub proxy_for: fn(&str) -> Option<String>,
+}
 
 /// Everything that a driver needs.
 #[derive(Debug)]
@@ -98,47 +106,6 @@ pub struct KmsPlugin {
     pub key_ids: Vec<String>,
 }
 
-/// The settings for Vault or OpenBao.
-#[derive(Debug, Clone, clap::Args, Serialize, Deserialize)]
-#[command(group = clap::ArgGroup::new("login").required(true).args(["token_file", "role_id", "kubernetes_role"]))]
-#[serde(deny_unknown_fields)]
-#[non_exhaustive]
-pub struct TransitKey {
-    /// The server's address, such as `https://vault:8200`.
-    #[arg(long, value_name = "URL")]
-    pub address: String,
-    /// The name of the Transit key.
-    #[arg(long, value_name = "NAME")]
-    pub key: String,
-    /// The path at which the Transit engine is mounted.
-    #[arg(long, value_name = "PATH", default_value = "transit")]
-    pub mount: String,
-    /// The namespace of the engine and the login.
-    #[arg(long, value_name = "PATH")]
-    pub namespace: Option<String>,
-    /// The PEM file of a private CA, which is trusted in place of the system's.
-    #[arg(long, value_name = "FILE")]
-    pub ca_file: Option<PathBuf>,
-    /// Logs in with the token in this file. It is read each time that the store is opened.
-    #[arg(long, value_name = "FILE")]
-    pub token_file: Option<PathBuf>,
-    /// Logs in with AppRole, under this role ID.
-    #[arg(long, value_name = "ID", requires = "secret_id_file")]
-    pub role_id: Option<String>,
-    /// The file that holds the AppRole's secret ID.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["token_file", "kubernetes_role"])]
-    pub secret_id_file: Option<PathBuf>,
-    /// Logs in with the pod's Kubernetes service account, under this role.
-    #[arg(long, value_name = "ROLE")]
-    pub kubernetes_role: Option<String>,
-    /// The file that holds the service account's token, if it is not in the usual place.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["token_file", "role_id"])]
-    pub jwt_file: Option<PathBuf>,
-    /// The path at which the login method is mounted, if it is not `approle` or `kubernetes`.
-    #[arg(long, value_name = "PATH", conflicts_with = "token_file")]
-    pub login_mount: Option<String>,
-}
-
 impl Device {
     pub(crate) const fn kind(&self) -> &'static str {
         match self {
@@ -164,10 +131,7 @@ impl Device {
                 }
                 is_path.then_some(&mut plugin.socket).into_iter().collect()
             }
-            Self::Transit(key) => {
-                let TransitKey { ca_file, token_file, secret_id_file, jwt_file, .. } = &mut **key;
-                [ca_file, token_file, secret_id_file, jwt_file].into_iter().flatten().collect()
-            }
+            Self::Transit(key) => key.files().map(|(_, path)| path).collect(),
         };
         for path in paths {
             *path = std::path::absolute(&*path)?;

@@ -49,8 +49,12 @@ impl Provider for Bound {
         Ok(secret)
     }
 
-    fn is_stale(&self, blob: &[u8]) -> bool {
-        self.provider.is_stale(blob)
+    fn try_is_stale(&self, blob: &[u8]) -> Result<bool, WayError> {
+        self.provider.try_is_stale(blob)
+    }
+
+    fn check_enrollment(&self) -> Result<(), WayError> {
+        self.provider.check_enrollment()
     }
 }
 
@@ -91,7 +95,7 @@ pub(crate) fn connect(
         pin = stdio::pin(&token.pin_file).map_err(|failure| WayError::Gone(failure.to_string()))?;
     }
     let (timeout, refusal) = (saved.timeout, saved.refusal.clone());
-    let provider = hardware(Connection { device, timeout, pin, refusal, generate_key })?;
+    let provider = (hardware.connect)(Connection { device, timeout, pin, refusal, generate_key })?;
     Ok(Arc::new(Bound { provider, settings: saved.digest, known: OnceLock::new() }))
 }
 
@@ -113,22 +117,25 @@ pub(crate) fn ask(dir: &Path, name: &str, retry_pin: bool) -> Result<Linked, Way
     try_on(dir, &linked).map(|()| linked)
 }
 
-/// Returns `true` if the device says in time that its slot is under a previous key, and a new slot would not be.
-pub(crate) fn is_stale(dir: &Path, Linked { name, provider, timeout }: Linked) -> bool {
-    let Ok((context, blob)) = question(dir, &name, timeout) else { return false };
+/// Returns `true` if the device says that its slot is under a previous key, and that a new slot would not be.
+pub(crate) fn is_stale(
+    dir: &Path,
+    Linked { name, provider, timeout }: Linked,
+) -> Result<bool, WayError> {
+    let (context, blob) = question(dir, &name, timeout)?;
     let (sender, answer) = channel();
     let ask = move || {
-        let is_stale = provider.is_stale(&blob);
-        sender.send(is_stale)?;
-        if !is_stale {
-            return Ok(());
+        let is_stale = provider.try_is_stale(&blob);
+        let needs_trial = matches!(is_stale, Ok(true));
+        let _ = sender.send(is_stale);
+        if needs_trial {
+            let trial = provider.wrap(&context, &SecretKey::init(|_| ()));
+            let _ = sender.send(trial.and_then(|trial| provider.try_is_stale(&trial)));
         }
-        let fresh = provider.wrap(&context, &SecretKey::init(|_| ()));
-        sender.send(fresh.is_ok_and(|fresh| provider.is_stale(&fresh)))
     };
-    thread::Builder::new().spawn(ask).is_ok()
-        && answer.recv_timeout(timeout) == Ok(true)
-        && answer.recv_timeout(timeout) != Ok(true)
+    thread::Builder::new().spawn(ask).map_err(unusable)?;
+    let next = || answer.recv_timeout(timeout).unwrap_or(Err(WayError::TimedOut));
+    Ok(next()? && !next()?)
 }
 
 fn question(dir: &Path, name: &str, timeout: Duration) -> Result<Question, WayError> {

@@ -18,7 +18,6 @@ use crate::fail::{Failure, Result};
 use crate::keys::{METHODS_DIR, methods_dir};
 use crate::stdio;
 
-const VERSION: u32 = 1;
 /// The size limit of the settings, in bytes.
 const MAX: u64 = 64 << 10;
 
@@ -56,6 +55,11 @@ pub(crate) fn dir_outside(data: &Path) -> Result<PathBuf> {
     Ok(dir)
 }
 
+/// Returns the lowest version that holds these settings, so that they survive a rollback if they can.
+fn version_for(device: &Device) -> u32 {
+    if matches!(device, Device::Transit(key) if key.needs_version_2()) { 2 } else { 1 }
+}
+
 fn paths(dir: &Path, name: &str) -> [PathBuf; 2] {
     ["method", "refused"].map(|end| dir.join(format!("{name}.{end}")))
 }
@@ -64,7 +68,7 @@ fn paths(dir: &Path, name: &str) -> [PathBuf; 2] {
 pub(crate) fn write(dir: &Path, name: &str, device: Device, timeout: u16) -> Result<()> {
     let [path, _] = paths(dir, name);
     let device = device.absolute().map_err(Failure::io(&path))?;
-    let text = serde_json::to_vec(&Stored { version: VERSION, timeout, device });
+    let text = serde_json::to_vec(&Stored { version: version_for(&device), timeout, device });
     let text = text.map_err(|error| Failure::Io(path.clone(), error.into()))?;
     discard(dir, name)?;
     stdio::write_new(&path, &[&text, b"\n"])
@@ -95,6 +99,9 @@ impl Saved {
         let unusable = |why: &str| io::Error::other(format!("{} {why}", path.display()));
         let file = match trust::open(&dir, &format!("{name}.method")) {
             Err(error) if error.kind() == ErrorKind::NotFound => Err(unusable("is missing")),
+            Err(_) if path.is_symlink() => {
+                Err(unusable("is a symbolic link: put the file itself there"))
+            }
             Err(error) if error.raw_os_error().is_some() => {
                 Err(unusable(&format!("cannot be opened: {error}")))
             }
@@ -106,8 +113,9 @@ impl Saved {
     }
 
     fn parse(text: &[u8], refusal: PathBuf) -> Option<Self> {
-        let Stored { timeout, device, .. } =
-            serde_json::from_slice::<Stored>(text).ok().filter(|it| it.version == VERSION)?;
+        let Stored { timeout, device, .. } = serde_json::from_slice::<Stored>(text)
+            .ok()
+            .filter(|it| it.version == version_for(&it.device))?;
         let (timeout, digest) = (Duration::from_secs(timeout.into()), Sha256::digest(text).into());
         Some(Self { device, timeout, digest, refusal })
     }
@@ -140,6 +148,23 @@ mod tests {
         // From sha256sum.
         let expected = "1eb8ebced0498f2319be2199ee1681853e2685fd4f7cffaf33e5c9bcc85bf81c";
         assert_eq!(digest.map(|byte| format!("{byte:02x}")).concat(), expected);
+    }
+
+    #[test]
+    fn a_transit_key_has_version_2_only_if_it_needs_that() {
+        for (fields, version) in [
+            (r#","token_file":"/t""#, 1),
+            ("", 2),
+            (r#","token_file":"/t","proxy":"http://p:3128""#, 2),
+            (r#","kubernetes_role":"r","client_cert_file":"/c","client_key_file":"/k""#, 2),
+        ] {
+            for tried in 1..=3 {
+                let device =
+                    format!(r#"{{"transit":{{"address":"a","key":"k","mount":"m"{fields}}}}}"#);
+                let text = format!(r#"{{"version":{tried},"timeout":10,"device":{device}}}"#);
+                assert_eq!(parse(&text).is_some(), tried == version, "{text}");
+            }
+        }
     }
 
     #[test]

@@ -11,19 +11,28 @@ use crate::fail::{Failure, Result};
 use crate::key::Key;
 use crate::misplaced;
 
-/// Reads a passphrase from a file, or from standard input for `-`.
-pub(crate) fn passphrase(path: &Path, what: &str) -> Result<Passphrase> {
-    unnamed("the passphrase's file", secret(path, what, |bytes| Passphrase::new(line(bytes)?)))
+/// The passphrases that a file may hold. UTF-16 without a letter of ASCII is also one line of bytes, and a slot may be for either.
+pub(crate) struct Readings {
+    pub(crate) bytes: Passphrase,
+    pub(crate) text: Passphrase,
+    pub(crate) differ: bool,
 }
 
-/// Returns the passphrase that a file with these bytes would give.
-pub(crate) fn as_passphrase(bytes: &[u8]) -> Option<Passphrase> {
-    line(bytes).and_then(Passphrase::new).ok()
+impl Readings {
+    pub(crate) fn of(file: &[u8]) -> nodeseal::Result<Self> {
+        let (bytes, text) = (Passphrase::new(line(file)?)?, Passphrase::new(text_line(file)?)?);
+        Ok(Self { bytes, text, differ: matches!(file, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) })
+    }
+}
+
+/// Reads a passphrase from a file, or from standard input for `-`.
+pub(crate) fn passphrase(path: &Path) -> Result<Readings> {
+    unnamed("the passphrase's file", secret(path, "passphrase", Readings::of))
 }
 
 /// Like [`passphrase`], for one that is typed twice, and that the prompt would not take for a key.
 pub(crate) fn new_passphrase(path: &Path, was_typed: bool) -> Result<Passphrase> {
-    let read = |what| unnamed("the new passphrase's file", secret(path, what, line));
+    let read = |what| unnamed("the new passphrase's file", secret(path, what, text_line));
     let new = read("NEW passphrase")?;
     if is_key(new.expose()) {
         return Err(Failure::Refused("a key cannot be the passphrase: choose another".to_owned()));
@@ -71,6 +80,14 @@ fn line(bytes: &[u8]) -> nodeseal::Result<SecretBytes> {
     let expected =
         "expected one line of 1 to 1024 bytes, in UTF-8 or in UTF-16 with a byte order mark";
     Ok(line.ok_or(Misuse::OutOfBounds(expected))?.into())
+}
+
+/// Like [`line()`], but well-formed text takes precedence.
+fn text_line(bytes: &[u8]) -> nodeseal::Result<SecretBytes> {
+    let (text, is_malformed) = decode_saved(bytes);
+    only_line(text.expose())
+        .filter(|_| !is_malformed)
+        .map_or_else(|| line(bytes), |it| Ok(it.into()))
 }
 
 fn only_line(bytes: &[u8]) -> Option<&[u8]> {

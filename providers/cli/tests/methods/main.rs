@@ -37,6 +37,11 @@ impl Place {
         command.args(line.split(' ')).current_dir(&self.0).stdin(Stdio::null());
         command.env("NODESEAL_DATA_DIR", self.path("data")).env_remove("NODESEAL_UNLOCK_KEY_FILE");
         command.env("NODESEAL_METHODS_DIR", self.path("methods"));
+        let is_default =
+            |name: &String| name.starts_with("VAULT_") || name.to_uppercase().ends_with("_PROXY");
+        for name in std::env::vars().map(|(name, _)| name).filter(is_default) {
+            command.env_remove(name);
+        }
         command.env("SOFTHSM2_CONF", self.path("softhsm.conf"));
         command
     }

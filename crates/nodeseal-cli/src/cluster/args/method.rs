@@ -6,7 +6,8 @@ use clap::Subcommand;
 use nodeseal::id::NodeId;
 
 use super::{Data, List};
-use crate::method::device::{KmsPlugin, Pkcs11Token, TpmChip, TransitKey};
+use crate::method::device::{KmsPlugin, Pkcs11Token, TpmChip};
+use crate::method::transit::TransitKey;
 use crate::method::{PASSPHRASE, PEERS};
 
 #[derive(Subcommand)]

@@ -14,9 +14,8 @@ use crate::cluster::files::Files;
 use crate::cluster::list::{self, column};
 use crate::cluster::session::{KeyChange, Session, in_key_change};
 use crate::fail::{Failure, KEY, Result};
-use crate::key::Key;
 use crate::keys::Access;
-use crate::method::device::{self, Device};
+use crate::method::device::{self, Device, Hardware};
 use crate::method::settings::{self, Saved};
 use crate::method::{self, Allowed, Method, PASSPHRASE, PEERS, link};
 use crate::{confirm, stdio};
@@ -38,13 +37,8 @@ pub(in crate::cluster) fn run(command: UnlockMethod) -> Result<ExitCode> {
         UnlockMethod::Add(NewMethod::Kms { plugin, new }) => {
             add_device(Device::Kms(plugin), &new, false, false)
         }
-        // Before the audit file gets it.
-        UnlockMethod::Add(NewMethod::Transit { key, .. })
-            if key.address.contains(['@', '?', '#']) =>
-        {
-            Err(Failure::Usage("--address must have neither a user nor a query".to_owned()))
-        }
-        UnlockMethod::Add(NewMethod::Transit { key, new }) => {
+        UnlockMethod::Add(NewMethod::Transit { mut key, new }) => {
+            key.complete(&new.data.data_dir, hardware()?.proxy_for)?;
             add_device(Device::Transit(key), &new, false, false)
         }
         UnlockMethod::Ls { list, data } => show(&list, &data),
@@ -64,13 +58,17 @@ fn add_passphrase(file: &Path, data: &Data) -> Result<ExitCode> {
     })
 }
 
+fn hardware() -> Result<Hardware> {
+    device::hardware().map_err(|error| Failure::Refused(error.to_string()))
+}
+
 fn add_device(
     device: Device,
     new: &NewDevice,
     retry_pin: bool,
     generate_key: bool,
 ) -> Result<ExitCode> {
-    device::hardware().map_err(|error| Failure::Refused(error.to_string()))?;
+    hardware()?;
     let name = new.name.as_deref().unwrap_or(device.kind());
     let dir = settings::dir_outside(&new.data.data_dir)?;
     add(&new.data, name, &format!("{name}: {device}"), |keyring| {
@@ -162,7 +160,12 @@ fn test(names: Vec<String>, retry_pin: bool, data: &Data) -> Result<ExitCode> {
     let opens = |name: &str| {
         if name != PASSPHRASE {
             let device = link::ask(&files.keys, name, retry_pin).map_err(|it| it.to_string())?;
-            if link::is_stale(&files.keys, device) {
+            let unknown = |error| {
+                format!(
+                    "it opens, but may be stale, so keep the device's previous key and test again: {error}"
+                )
+            };
+            if link::is_stale(&files.keys, device).map_err(unknown)? {
                 return Err(
                     "stale, so keep the device's previous key: let the method unlock a change \
                      such as `payload-key rotate`, or remove it and add it again"
@@ -173,7 +176,7 @@ fn test(names: Vec<String>, retry_pin: bool, data: &Data) -> Result<ExitCode> {
         }
         let file = data.unlock.passphrase_file.as_deref().or(stdio::terminal());
         let file = file.ok_or("not tested: pass it with --passphrase-file")?;
-        let key = stdio::passphrase(file, "passphrase").map(Key::Passphrase);
+        let key = method::passphrase(file, &files.keys);
         let opened = key.and_then(|key| files.keyring(Some(&key), Access::Read));
         opened.map(drop).map_err(|failure| failure.to_string())
     };

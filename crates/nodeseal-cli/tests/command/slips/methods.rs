@@ -98,7 +98,8 @@ fn an_added_passphrase_opens_the_store() {
 #[test]
 fn a_passphrase_in_utf_16_opens_the_same_slot() {
     // The limit is for the UTF-8.
-    for phrase in [PHRASE, " Grüße, 世界 🔑 ", &"a".repeat(1024)] {
+    for phrase in [PHRASE, " Grüße, 世界 🔑 ", "зелёныйчайник", &"a".repeat(1024)]
+    {
         let place = with_slot_for(phrase.as_bytes());
         for order in [u16::to_le_bytes, u16::to_be_bytes] {
             for end in ["\r\n", ""] {
@@ -106,10 +107,12 @@ fn a_passphrase_in_utf_16_opens_the_same_slot() {
             }
         }
     }
-    let place = Place::locked();
-    place.write("phrase", &utf16(&format!("{PHRASE}\r\n"), u16::to_le_bytes));
-    place.ok(&format!("unlock-method add passphrase {KEY} <phrase"));
-    assert!(opens(&place, PHRASE.as_bytes()));
+    for saved in [&format!("{PHRASE}\r\n"), "зелёныйчайник"] {
+        let place = Place::locked();
+        place.write("phrase", &utf16(saved, u16::to_le_bytes));
+        place.ok(&format!("unlock-method add passphrase {KEY} <phrase"));
+        assert!(opens(&place, saved.trim_end().as_bytes()));
+    }
 }
 
 #[test]
