@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use crate::remote::Member;
+use crate::vault::Vault;
 
 /// A replicated key-value store, encrypted at rest.
 #[derive(clap::Parser)]
@@ -33,6 +34,8 @@ pub(crate) enum Command {
     NewCa { file: PathBuf },
     /// Writes a new unlock key to a new file.
     NewKey { file: PathBuf },
+    /// Writes a new recovery key and its card to two new files. Keep the key offline.
+    NewRecovery { file: PathBuf, card_file: PathBuf },
     /// Writes a TLS key and a certificate for operator-NAME or client-NAME to a new file.
     Issue { name: String, file: PathBuf },
     /// Prints the input of `create` for a cluster's first node, which is ID@HOST:PORT.
@@ -42,8 +45,12 @@ pub(crate) enum Command {
     /// Prints the input of `create` for the first node of a restored cluster. The backup must be on that node's machine.
     Restore { node: Member, backup: PathBuf, backup_key_file: PathBuf, new_key_file: PathBuf },
     /// Makes a node's directory from the standard input. If this is interrupted, remove the directory and repeat it.
-    Create { dir: PathBuf },
-    /// Runs a node. It reads the unlock key from the standard input.
+    Create {
+        dir: PathBuf,
+        #[command(flatten)]
+        vault: Vault,
+    },
+    /// Runs a node. Unless Vault unlocks it, it reads the unlock key or the recovery key from the standard input.
     Run {
         dir: PathBuf,
         id: u64,
@@ -51,6 +58,11 @@ pub(crate) enum Command {
         listen: SocketAddr,
         /// The IP address and port for /ready, /live and /metrics.
         http: SocketAddr,
+        /// Read a key although Vault is set: for a node that has no slot for Vault, or while Vault is down.
+        #[arg(long, hide = cfg!(not(feature = "vault")))]
+        with_key: bool,
+        #[command(flatten)]
+        vault: Vault,
     },
     /// Makes a running node, which is ID@HOST:PORT, a voter once it has caught up.
     Add { node: Member },
@@ -68,8 +80,21 @@ pub(crate) enum Command {
     Confirm { new_key_file: PathBuf },
     /// Declares a leak, and makes a new unlock key the only one, for good. Then see `duties`.
     Leak { new_key_file: PathBuf },
-    /// Goes on without the recovery key that a thief has enrolled, and removes it for good.
+    /// Lets the recovery key of this card open all nodes and later backups. It takes the unlock key.
+    EnrollRecovery { card_file: PathBuf, key_file: PathBuf },
+    /// Removes the recovery key for good. It takes the unlock key.
     DropRecovery { key_file: PathBuf },
+    /// Goes on without a recovery key. If the unlock key is then lost, so is the data.
+    DeclineRecovery,
+    /// Lets Vault unlock each node, in place of its old slot. The nodes must run with --vault.
+    #[command(hide = cfg!(not(feature = "vault")))]
+    Enroll,
+    /// Removes Vault's slot from each node. It takes the unlock key.
+    #[command(hide = cfg!(not(feature = "vault")))]
+    Unenroll { key_file: PathBuf },
+    /// Tests that Vault unlocks each node, and moves the slots to the newest version of its key.
+    #[command(hide = cfg!(not(feature = "vault")))]
+    Check,
     /// Replaces a node's TLS key, and revokes its old certificate for good.
     Renew { id: u64 },
     /// Revokes all certificates that a client or another operator has now, for good.

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use nodeseal::RecoveryKey;
 use nodeseal::store::StoreBackup;
 use nodeseal_openraft10::{found, join, restore_with};
 use openraft::BasicNode;
@@ -14,6 +15,7 @@ use crate::node::{self, ATTACHMENT};
 use crate::revoked::{ALL_NODES, Cutoffs};
 use crate::rows::{Rows, Types};
 use crate::tls::Credentials;
+use crate::vault::{PROVIDER, Vault};
 
 /// All that a new node needs from the operator. It travels through a pipe, so that no file holds its TLS key.
 #[derive(Serialize, Deserialize)]
@@ -30,11 +32,12 @@ pub(crate) enum Origin {
     Restore { address: String, backup: PathBuf, backup_key: Secret, new_key: Secret },
 }
 
-pub(crate) fn create(path: &Path) -> Result {
+pub(crate) fn create(path: &Path, vault: &Vault) -> Result {
     let invitation = postcard::from_bytes(files::read_stdin()?.expose());
     let Invitation { id, identity, origin } =
         invitation.or(Err("the input is not the output of `found`, `invite` or `restore`"))?;
-    let (dir, own) = (node::describe(path, id)?, Credentials::new(identity.0.expose())?.holder);
+    let (dir, own) =
+        (vault.add_to(node::describe(path, id)?), Credentials::new(identity.0.expose())?.holder);
     let attachments = [(ATTACHMENT, identity.0.expose())];
     // A node does not start without the cutoff for all nodes, so that comes last.
     let finish = |cutoffs: Cutoffs| node::revoked(path)?.add(&cutoffs);
@@ -54,7 +57,10 @@ pub(crate) fn create(path: &Path) -> Result {
             finish(cutoffs)
         }
         Origin::Restore { address, backup, backup_key, new_key } => {
-            let backup = StoreBackup::open(backup)?.unlock(&backup_key.to_key()?);
+            let backup = match RecoveryKey::from_saved(backup_key.0.expose()) {
+                Ok(key) => StoreBackup::open(backup)?.unlock(&key),
+                Err(_) => StoreBackup::open(backup)?.unlock(&backup_key.to_key()?),
+            };
             let backup = backup
                 .map_err(|error| format!("the backup does not open with its key file: {error}"))?;
             let create = |protector| {
@@ -62,7 +68,12 @@ pub(crate) fn create(path: &Path) -> Result {
                 Ok((store, Rows::new(node::revoked(path).map_err(io::Error::other)?)))
             };
             let address = BasicNode::new(address);
-            restore_with::<Types, _>(backup, Some(&new_key.to_key()?), id, address, create)?;
+            let (store, _) =
+                restore_with::<Types, _>(backup, Some(&new_key.to_key()?), id, address, create)?;
+            // `found` and `join` do this by themselves.
+            if vault.is_set() {
+                dir.enroll(store.keyring(), PROVIDER)?;
+            }
             if node::revoked(path)?.cutoffs().contains_key(&own.name) {
                 return Err("the backup's cluster has used this id: remove the directory, and choose a new id".into());
             }

@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use nodeseal::UnlockKey;
+use nodeseal::key::SavedKey;
 use nodeseal::secret::SecretBytes;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
@@ -25,6 +26,15 @@ impl Secret {
     pub(crate) fn unlock_key(path: &Path) -> Result<Self> {
         let key = UnlockKey::from_saved(read(path)?.expose()).map_err(|it| at(path, it))?;
         Ok(Self(key.to_text().as_bytes().into()))
+    }
+
+    /// Reads the unlock key or the recovery key in a file.
+    pub(crate) fn any_key(path: &Path) -> Result<Self> {
+        match SavedKey::find(read(path)?.expose()).map_err(|it| at(path, it))? {
+            SavedKey::Unlock(key) => Ok(Self(key.to_text().as_bytes().into())),
+            SavedKey::Recovery(key) => Ok(Self(key.to_text().as_bytes().into())),
+            SavedKey::Both(_) => Err(at(path, "it has two keys: pass a file with one").into()),
+        }
     }
 
     pub(crate) fn to_key(&self) -> Result<UnlockKey> {
@@ -51,10 +61,16 @@ pub(crate) fn is_stdin(path: &Path) -> bool {
     id(path).is_some_and(|it| Some(it) == id(Path::new("/dev/stdin")))
 }
 
-/// Returns `true` if a new file would be inside a node's directory.
-pub(crate) fn is_in_node(path: &Path) -> bool {
+/// Like [`create`], for a file that must not be inside a node's directory.
+pub(crate) fn create_key(path: &Path, bytes: &[u8]) -> Result {
     let dir = path.with_file_name(".").canonicalize().unwrap_or_default();
-    dir.ancestors().any(|dir| dir.join("keys/node.keys").exists())
+    if dir.ancestors().any(|dir| dir.join("keys/node.keys").exists()) {
+        return Err(
+            "every copy of that node's directory would have the key: choose a path outside it"
+                .into(),
+        );
+    }
+    create(path, bytes)
 }
 
 /// `io::stdin` would keep what it has read.

@@ -17,14 +17,15 @@ mod revoked;
 mod rows;
 mod server;
 mod tls;
+mod vault;
 
 use std::cell::LazyCell;
 use std::io::{Write, stdout};
 use std::process::ExitCode;
 
 use clap::Parser;
-use nodeseal::UnlockKey;
 use nodeseal::secret::SecretBytes;
+use nodeseal::{RecoveryKey, UnlockKey};
 
 use args::{Args, Command};
 use authority::{Role, node_name};
@@ -66,12 +67,15 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
     };
     match command {
         Command::NewCa { file } => authority::create(&file),
-        Command::NewKey { file } if files::is_in_node(&file) => {
-            Err("every copy of that node's directory would have the key: choose a path outside it"
-                .into())
-        }
         Command::NewKey { file } => {
-            files::create(&file, UnlockKey::generate()?.to_text().as_bytes())
+            files::create_key(&file, UnlockKey::generate()?.to_text().as_bytes())
+        }
+        Command::NewRecovery { file, card_file } => {
+            let key = RecoveryKey::generate()?;
+            files::create_key(&file, key.to_text().as_bytes())?;
+            // A key without its card is of no use, and would make the repetition fail.
+            files::create_key(&card_file, key.card().to_bytes().expose())
+                .inspect_err(|_| drop(std::fs::remove_file(&file)))
         }
         Command::Issue { name, .. } if Role::of(&name)? == Role::Node => {
             Err("a node gets its certificate from `found`, `invite`, `restore` or `renew`".into())
@@ -98,12 +102,17 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
         }
         Command::Restore { node, backup, backup_key_file, new_key_file } => {
             let (backup_key, new_key) =
-                (Secret::unlock_key(&backup_key_file)?, Secret::unlock_key(&new_key_file)?);
+                (Secret::any_key(&backup_key_file)?, Secret::unlock_key(&new_key_file)?);
             let origin = Origin::Restore { address: node.address, backup, backup_key, new_key };
             invite(node.id, issue(&node_name(node.id))?, origin)
         }
-        Command::Create { dir } => create::create(&dir),
-        Command::Run { dir, id, listen, http } => server::run(&dir, id, listen, http).await,
+        Command::Create { dir, vault } => {
+            tokio::task::block_in_place(|| create::create(&dir, &vault))
+        }
+        Command::Run { dir, id, listen, http, with_key, vault } => {
+            let dir = vault.add_to(node::describe(&dir, id)?);
+            server::run(dir, id, listen, http, with_key || !vault.is_set()).await
+        }
         Command::Add { node } => order(Order::Add(node.id, node.address)).await.map(drop),
         Command::Move { node } => order(Order::Move(node.id, node.address)).await.map(drop),
         Command::Remove { id } => {
@@ -125,6 +134,16 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
         Command::DropRecovery { key_file: it } => {
             order(Order::DropRecovery(Secret::unlock_key(&it)?)).await.map(drop)
         }
+        Command::EnrollRecovery { card_file, key_file } => {
+            let (card, key) = (Secret(files::read(&card_file)?), Secret::unlock_key(&key_file)?);
+            order(Order::EnrollRecovery { card, key }).await.map(drop)
+        }
+        Command::DeclineRecovery => order(Order::DeclineRecovery).await.map(drop),
+        Command::Enroll => order(Order::Enroll).await.map(drop),
+        Command::Unenroll { key_file: it } => {
+            order(Order::Unenroll(Secret::unlock_key(&it)?)).await.map(drop)
+        }
+        Command::Check => order(Order::Check).await.map(drop),
         Command::Renew { id } => {
             let remote = remote()?;
             let node = nodes.iter().find(|it| it.id == id).ok_or("--nodes lacks this id")?;

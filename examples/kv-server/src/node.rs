@@ -46,10 +46,15 @@ pub(crate) struct Node {
 
 impl Node {
     /// The TLS key is in the key file, so the node unlocks before it builds its network.
-    pub(crate) async fn start(path: &Path, id: u64, dir: NodeDir, key: Way) -> Result<Self> {
-        let keyring = unlock(&dir, Some(key)).await.map_err(|error| match error {
-            WayError::Wrong => {
+    pub(crate) async fn start(id: u64, dir: NodeDir, key: Option<Way>) -> Result<Self> {
+        let (path, has_key) = (dir.path(), key.is_some());
+        let keyring = unlock(&dir, key).await.map_err(|error| match error {
+            WayError::Wrong if has_key => {
                 "wrong key: a node that was down needs the unlock key of its last run".to_owned()
+            }
+            WayError::File(error) => error.to_string(),
+            error if !has_key => {
+                format!("{error}: start the node with --with-key, and run `kv-server enroll`")
             }
             error => error.to_string(),
         })?;

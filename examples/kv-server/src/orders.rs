@@ -18,6 +18,7 @@ use crate::node::{ATTACHMENT, Node, in_time};
 use crate::revoked::{ALL_NODES, Cutoffs};
 use crate::rows::Command;
 use crate::tls::Credentials;
+use crate::vault::PROVIDER;
 use crate::{Result, members};
 
 /// A type of its own, because an invitation and a removal also concern the certificates.
@@ -41,6 +42,14 @@ pub(crate) enum Order {
     /// The name of a client or an operator, and the time before which its certificates are revoked.
     Revoke(String, u64),
     DropRecovery(Secret),
+    EnrollRecovery {
+        card: Secret,
+        key: Secret,
+    },
+    DeclineRecovery,
+    Enroll,
+    Unenroll(Secret),
+    Check,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -58,6 +67,11 @@ pub(crate) enum Answer {
 pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option<Answer>> {
     let (manager, text) = (&node.manager, |text: String| Ok(Some(Answer::Text(text))));
     let give = async |order| manager.operate(by, order).await.outcome;
+    // The report says which nodes have failed, and why.
+    let give_all = async |order| match manager.operate(by, order).await {
+        report if report.outcome.is_ok() => Ok(()),
+        report => Err(report.to_string()),
+    };
     let revoke = |name, before| node.submit(Command::Revoke([(name, before)].into()));
     match order {
         Order::Status => {
@@ -103,11 +117,19 @@ pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option
         Order::Rotate(key) => drop(give(ClusterOrder::Rotate { new_key: key.0.into() }).await?),
         Order::Confirm(key) => drop(give(ClusterOrder::Confirm { new_key: key.0.into() }).await?),
         Order::Leak(key) => drop(give(ClusterOrder::Leak { new_key: key.0.into() }).await?),
+        Order::EnrollRecovery { card, key } => drop(
+            give(ClusterOrder::EnrollRecovery { card: card.0.into(), key: key.0.into() }).await?,
+        ),
         Order::DropRecovery(key) => {
-            give(ClusterOrder::DropRecovery { key: key.0.into() }).await?;
-            // This program enrolls none.
-            give(ClusterOrder::DeclineRecovery).await?;
+            drop(give(ClusterOrder::DropRecovery { key: key.0.into() }).await?)
         }
+        Order::DeclineRecovery => drop(give(ClusterOrder::DeclineRecovery).await?),
+        Order::Enroll => give_all(ClusterOrder::Enroll { provider: PROVIDER.to_owned() }).await?,
+        Order::Unenroll(key) => {
+            give_all(ClusterOrder::Unenroll { provider: PROVIDER.to_owned(), key: key.0.into() })
+                .await?
+        }
+        Order::Check => give_all(ClusterOrder::Check).await?,
         Order::Invite(id) => {
             let Success::Invited(invitation) =
                 give(ClusterOrder::Invite { id: id.to_string() }).await?
@@ -197,8 +219,12 @@ fn advice(id: u64, duty: &Duty) -> String {
             format!("{duty}: kv-server new-key FILE, and kv-server rotate FILE")
         }
         Duty::ConfirmUnlockKey => format!("{duty}: kv-server confirm FILE"),
-        Duty::ReplaceRecoveryKey | Duty::EnrollRecoveryKey => {
-            "somebody has enrolled a recovery key, so pass the current unlock key to kv-server drop-recovery FILE".to_owned()
+        Duty::Replace(Exposed::Provider(_)) => "renew its slot for Vault: kv-server enroll".to_owned(),
+        Duty::ReplaceRecoveryKey => {
+            "the recovery key is exposed, so pass the current unlock key to kv-server drop-recovery FILE".to_owned()
+        }
+        Duty::EnrollRecoveryKey => {
+            "make a recovery key with `new-recovery` and `enroll-recovery`, or go on without one: kv-server decline-recovery".to_owned()
         }
         Duty::AwaitManagers(nodes) => {
             format!("these nodes are silent, so wait, start them, or `remove` one that is gone for good:{}", names(nodes))

@@ -1,7 +1,6 @@
 //! A running node's two ports: one with TLS for nodes, operators and clients, and one with HTTP for probes and metrics.
 
 use std::net::SocketAddr;
-use std::path::Path;
 use std::time::Duration;
 
 use nodeseal::NodeDir;
@@ -14,18 +13,27 @@ use tokio::time::timeout;
 
 use crate::authority::Role;
 use crate::connection::Connection;
-use crate::node::{self, Node};
+use crate::node::Node;
 use crate::ports::{self, Seats, accept, bind, share};
 use crate::{Result, clients, files, log, orders, peers};
 
-pub(crate) async fn run(path: &Path, id: u64, listen: SocketAddr, http: SocketAddr) -> Result {
-    let dir = node::describe(path, id)?;
+pub(crate) async fn run(
+    dir: NodeDir,
+    id: u64,
+    listen: SocketAddr,
+    http: SocketAddr,
+    reads_key: bool,
+) -> Result {
     // First, so that a node which is locked or starting answers too.
     let probed = dir.clone();
     tokio::spawn(accept(bind(http).await?, share(1), move |tcp, _| probe(probed.clone(), tcp)));
-    log::line(format!("node {id} waits for the unlock key on its standard input"));
-    let key = Way::read_saved(block_in_place(files::read_stdin)?.expose())?;
-    let node = Node::start(path, id, dir, key).await?;
+    let key = if reads_key {
+        log::line(format!("node {id} waits for the unlock key on its standard input"));
+        Some(Way::read_saved(block_in_place(files::read_stdin)?.expose())?)
+    } else {
+        None
+    };
+    let node = Node::start(id, dir, key).await?;
     let mut terminate = signal(SignalKind::terminate())?;
     let (listener, served, seats) = (bind(listen).await?, node.clone(), Seats::new());
     log::line(format!("node {id} listens on {listen}"));

@@ -86,6 +86,8 @@ pub(crate) struct Cluster {
     pub(crate) descriptors: Option<u32>,
     /// The directories of the nodes that have left `machines`.
     pub(crate) moved: BTreeMap<u64, String>,
+    /// Further options of `create` and `run`, each after a space.
+    pub(crate) options: String,
 }
 
 impl Cluster {
@@ -135,6 +137,7 @@ impl Cluster {
             keys: 0,
             descriptors: None,
             moved: BTreeMap::new(),
+            options: String::new(),
         };
         cluster.create(1, &format!("found {} key.0", cluster.front(1)));
         cluster.start(1);
@@ -240,7 +243,11 @@ impl Cluster {
             invitation = self.run_with(line, b"").stdout;
             !invitation.is_empty()
         });
-        assert!(self.run_with(&format!("create machines/{id}"), &invitation).status.success());
+        assert!(
+            self.run_with(&format!("create machines/{id}{}", self.options), &invitation)
+                .status
+                .success()
+        );
         let (_, identity): (u64, Vec<u8>) = postcard::from_bytes(&invitation).unwrap();
         self.identities.insert(id, identity);
         self.links
@@ -274,6 +281,7 @@ impl Cluster {
             &self.address(id),
             &self.probes(id),
         ]);
+        command.args(self.options.split_whitespace());
         let out = self.log(&id.to_string());
         let child = command.current_dir(&self.dir).stdin(key).stdout(out).stderr(errors).spawn();
         self.running.insert(id, child.unwrap());

@@ -114,7 +114,7 @@ fn a_thiefs_recovery_key_goes_with_the_leak() {
     crate::until(|| has(&cluster, 1));
     let key = cluster.new_key();
     cluster.repeat(&format!("leak {key}"));
-    assert!(cluster.do_duties(|_, _| ()).contains(&"drop-recovery FILE".to_owned()));
+    assert!(cluster.do_duties(|_, _| ()).contains(&"decline-recovery".to_owned()));
     crate::until(|| has(&cluster, 0));
     cluster.verify();
 }

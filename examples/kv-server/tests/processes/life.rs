@@ -177,6 +177,30 @@ fn a_restore_has_every_write_from_before_the_backup_and_refuses_the_old_nodes() 
 }
 
 #[test]
+fn a_recovery_key_opens_a_node_and_a_backup_and_dropping_it_declines_nothing() {
+    let mut cluster = Cluster::of(1);
+    cluster.run("new-recovery recovery card").unwrap();
+    assert!(cluster.run("new-recovery second card").is_none() && !cluster.path("second").exists());
+    cluster.repeat("enroll-recovery card key.0");
+    assert_eq!(cluster.do_duties(|_, _| ()), [""; 0]);
+    cluster.kill(1);
+    cluster.spawn(1, std::fs::File::open(cluster.path("recovery")).unwrap());
+    cluster.await_writes();
+    let before = cluster.client.acknowledged.lock().unwrap().clone();
+    cluster.repeat("backup machines/backup");
+    cluster.repeat("drop-recovery key.0");
+    assert_eq!(cluster.do_duties(|_, _| ()), ["decline-recovery"]);
+
+    cluster.kill(1);
+    let key = cluster.new_key();
+    cluster.create(4, &format!("restore {} machines/backup recovery {key}", cluster.front(4)));
+    *cluster.client.acknowledged.lock().unwrap() = before;
+    *cluster.client.members.lock().unwrap() = vec![4];
+    cluster.start(4);
+    cluster.verify();
+}
+
+#[test]
 fn one_survivor_of_three_has_every_write() {
     let mut cluster = Cluster::of(3);
     cluster.await_writes();

@@ -13,6 +13,8 @@ mod life;
 mod link;
 mod nemesis;
 mod prometheus;
+#[cfg(feature = "vault")]
+mod vault;
 
 use std::thread;
 use std::time::{Duration, Instant};
