@@ -1,6 +1,6 @@
 //! An HTTP proxy, which alone knows that every host is this machine.
 
-use std::io::{self, BufRead, BufReader, Write};
+use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
@@ -16,9 +16,10 @@ pub fn start() -> (String, Receiver<String>) {
     let address = format!("http://{}", listener.local_addr().unwrap());
     thread::spawn(move || {
         for client in listener.incoming() {
-            let (mut client, mut head) = (client.unwrap(), String::new());
-            let mut lines = BufReader::new(&client);
-            while lines.read_line(&mut head).unwrap() > 2 {}
+            let (mut client, mut head) = (client.unwrap(), [0; 4096]);
+            // One read, as in the simplest proxies.
+            let len = client.read(&mut head).unwrap();
+            let head = String::from_utf8_lossy(&head[..len]).into_owned();
             let port = head.split([' ', ':']).nth(2).unwrap();
             let server = TcpStream::connect(format!("127.0.0.1:{port}")).unwrap();
             drop(sender.send(head));

@@ -3,6 +3,7 @@
 #![doc = include_str!("../README.md")]
 
 mod files;
+mod gather;
 mod login;
 mod route;
 mod server;

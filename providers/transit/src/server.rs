@@ -15,6 +15,7 @@ use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnecto
 use ureq::{Agent, AsSendBody, Body};
 use zeroize::Zeroizing;
 
+use crate::gather::Gather;
 use crate::route::Route;
 use crate::tls::Tls;
 use crate::{files, refused};
@@ -71,7 +72,11 @@ impl Server {
             let tls = Tls::new(settings.ca_file.as_deref(), settings.client_cert.as_ref())?;
             (
                 Some(tls.advice),
-                Agent::with_parts(config, plain.chain(tls), DefaultResolver::default()),
+                Agent::with_parts(
+                    config,
+                    plain.chain(Gather).chain(tls),
+                    DefaultResolver::default(),
+                ),
             )
         } else {
             (None, Agent::with_parts(config, plain, DefaultResolver::default()))
