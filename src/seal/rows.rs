@@ -42,6 +42,16 @@ impl RowKeys {
         xchacha::seal_to(sized(&key)?, &aad(&[table.as_bytes(), row.as_ref()]), &head, value)
     }
 
+    /// Like [`RowKeys::seal`] for each name and value. The caller has limited their lengths.
+    pub(super) fn seal_all(&self, table: &str, rows: &[[&[u8]; 2]]) -> Result<Vec<Vec<u8>>> {
+        let (id, key) = self.to_seal()?;
+        let mut head = [0; NAME_LEN];
+        put_name(CELL, id, &mut head);
+        let aads = Vec::from_iter(rows.iter().map(|[name, _]| aad(&[table.as_bytes(), name])));
+        let messages = aads.iter().zip(rows).map(|(aad, [_, value])| [&aad[..], &head, value]);
+        xchacha::seal_all(sized(&key)?, &Vec::from_iter(messages))
+    }
+
     /// Opens the row `row` of `table`.
     ///
     /// # Errors

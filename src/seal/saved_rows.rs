@@ -3,6 +3,7 @@
 //! `"\xffnodeseal-rows\0" · version 1 (0x01) · records · 0x00`
 
 use std::io::{self, ErrorKind, Read, Write};
+use std::ops::Range;
 
 use super::MAX_PLAINTEXT;
 use crate::error::Error;
@@ -19,6 +20,8 @@ const TABLE: u8 = 1;
 const ROW: u8 = 2;
 /// The bytes that are allocated before the stream has shown that it has them.
 const STEP: usize = 64 << 10;
+/// The bytes of names and values, and the number of rows, at which a batch is sealed.
+const BATCH: (usize, usize) = (32 << 10, 128);
 
 /// Takes a stored row's table, name and sealed value.
 type Put<'a> = dyn FnMut(&str, &[u8], &[u8]) -> io::Result<()> + 'a;
@@ -108,20 +111,34 @@ impl RowKeys {
         mut put: impl FnMut(&str, &[u8], &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
         read_head(from)?;
-        let (mut table, [mut name, mut value]) = (String::new(), Default::default());
+        // The rows of a batch share one draw of randomness, which costs more than sealing a short row.
+        let (mut table, mut bytes, mut batch) = (String::new(), SecretBytes::new(), Vec::new());
         loop {
-            match read_array(from)? {
-                [END] => return Ok(()),
-                [TABLE] => {
-                    let text = str::from_utf8(read_field(from, &mut name)?);
+            let [kind] = read_array(from)?;
+            if kind == ROW {
+                batch.push([read_field(from, &mut bytes)?, read_field(from, &mut bytes)?]);
+            }
+            if !batch.is_empty()
+                && (kind != ROW || bytes.len() >= BATCH.0 || batch.len() >= BATCH.1)
+            {
+                let rows =
+                    Vec::from_iter(batch.drain(..).map(|row| row.map(|at| &bytes.expose()[at])));
+                let sealed = self.seal_all(&table, &rows).map_err(io::Error::from)?;
+                rows.iter()
+                    .zip(sealed)
+                    .try_for_each(|([name, _], sealed)| put(&table, name, &sealed))?;
+                bytes.clear();
+            }
+            match kind {
+                END => return Ok(()),
+                TABLE => {
+                    let name = read_field(from, &mut bytes)?;
+                    let text = str::from_utf8(&bytes.expose()[name]);
                     text.map_err(|_| corrupted("the name of a saved table is not UTF-8"))?
                         .clone_into(&mut table);
+                    bytes.clear();
                 }
-                [ROW] => {
-                    let (name, value) =
-                        (read_field(from, &mut name)?, read_field(from, &mut value)?);
-                    put(&table, name, &self.seal(&table, name, value).map_err(io::Error::from)?)?;
-                }
+                ROW => {}
                 _ => return Err(corrupted("the saved rows have an unknown record").into()),
             }
         }
@@ -149,17 +166,18 @@ fn read_head(from: &mut dyn Read) -> io::Result<()> {
     }
 }
 
-fn read_field<'a>(from: &mut dyn Read, field: &'a mut SecretBytes) -> io::Result<&'a [u8]> {
+/// Appends a field to `to`, and returns its place there.
+fn read_field(from: &mut dyn Read, to: &mut SecretBytes) -> io::Result<Range<usize>> {
     let len = usize::try_from(u32::from_le_bytes(read_array(from)?)).unwrap_or(usize::MAX);
     if len > MAX_PLAINTEXT {
         return Err(corrupted("a saved row is longer than 1 GiB"));
     }
-    field.clear();
-    for at in (0..len).step_by(STEP) {
-        field.resize(len.min(at + STEP));
-        read_exact(from, &mut field.expose_mut()[at..])?;
+    let place = to.len()..to.len() + len;
+    for at in place.clone().step_by(STEP) {
+        to.resize(place.end.min(at + STEP));
+        read_exact(from, &mut to.expose_mut()[at..])?;
     }
-    Ok(field.expose())
+    Ok(place)
 }
 
 fn read_array<const N: usize>(from: &mut dyn Read) -> io::Result<[u8; N]> {
