@@ -4,10 +4,11 @@
 //!
 //! A snapshot that does not begin with that marker is the application's alone.
 
-use std::io::{self, Cursor, Read, Write};
+use std::io::{self, Read, Write};
 
 use nodeseal::secret::SecretBytes;
 
+use super::buffered::Reader;
 use super::{FormatError, ValueKind};
 
 /// No UTF-8 text begins like this.
@@ -40,7 +41,7 @@ pub fn split(mut from: impl Read) -> io::Result<(Option<SecretBytes>, impl Read)
             return Err(FormatError::corrupted(WHAT, "it ends within the cluster's state").into());
         }
     }
-    Ok((cluster, Cursor::new(Wiped(start)).chain(from)))
+    Ok((cluster, Reader::after(start, from)))
 }
 
 /// Appends `left` bytes, or returns `false` at the end of the stream. `io::copy` would leave keys in its buffer.
@@ -56,12 +57,4 @@ fn read_up_to(from: &mut impl Read, mut left: u64, to: &mut SecretBytes) -> io::
         left -= count as u64;
     }
     Ok(true)
-}
-
-struct Wiped(SecretBytes);
-
-impl AsRef<[u8]> for Wiped {
-    fn as_ref(&self) -> &[u8] {
-        self.0.expose()
-    }
 }

@@ -144,7 +144,8 @@ pub trait Application: Send + 'static {
     /// Returns an error if the state cannot be read. A full disk only puts the snapshot off.
     fn snapshot(&mut self) -> io::Result<Self::Snapshot>;
 
-    /// Writes the whole captured state, in a form that every node loads. Commands continue meanwhile.
+    /// Writes the whole captured state, in a form that every node loads. Commands continue meanwhile. `to` has a buffer, which
+    /// nodeseal flushes and wipes, so add none.
     ///
     /// With row keys, call [`RowKeys::save_rows`](nodeseal::keyring::RowKeys::save_rows) here. A `save` that opens no row raises
     /// [`Alert::RowsUnopened`](nodeseal::Alert::RowsUnopened).
@@ -155,7 +156,8 @@ pub trait Application: Send + 'static {
     fn save(snapshot: Self::Snapshot, to: &mut dyn Write) -> io::Result<()>;
 
     /// Replaces the whole state with what [`Application::save`] wrote. A state on disk stores `last` atomically with
-    /// the end of that, so that an interrupted call is repeated at the next start.
+    /// the end of that, so that an interrupted call is repeated at the next start. `from` has a buffer, which nodeseal
+    /// wipes, so add none.
     ///
     /// With row keys, call [`RowKeys::load_rows`](nodeseal::keyring::RowKeys::load_rows) here. This method then also runs after a
     /// leak, on every node and while that serves reads. So write every row again, also an unchanged one, and let no reader see the call half done. One

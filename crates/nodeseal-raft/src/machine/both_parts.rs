@@ -7,6 +7,7 @@ use nodeseal::cluster::Cluster;
 use nodeseal::secret::SecretBytes;
 
 use super::Application;
+use crate::format::buffered::Writer;
 use crate::format::parts;
 use crate::snapshot::Counted;
 use crate::{SnapshotReader, stream};
@@ -21,15 +22,16 @@ pub(super) fn save<A: Application>(
     if cluster.applied() != 0 {
         parts::write(cluster.encode().expose(), to)?;
     }
-    let mut out = Counted { to: Watched { to, failed: None }, len: 0 };
+    let mut out = Counted { to: Watched { to: Writer::new(to), failed: None }, len: 0 };
     let saved = A::save(own, &mut out);
-    out.to.failed.map_or(saved, Err).map(|()| out.len)
+    out.to.failed.map_or(saved, Err)?;
+    out.to.to.drain().map(|()| out.len)
 }
 
 /// A writer that keeps its first error. An encoder may hide that the disk is full, and a dropped `BufWriter` hides that
 /// the snapshot is incomplete.
 struct Watched<'a> {
-    to: &'a mut dyn Write,
+    to: Writer<&'a mut dyn Write>,
     failed: Option<io::Error>,
 }
 
