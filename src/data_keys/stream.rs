@@ -18,6 +18,8 @@ const FULL: usize = CHUNK_OVERHEAD + (64 << 10);
 impl DataKeys {
     /// Seals what `write` writes, to `out`, in constant memory. The stream is complete only if this succeeds.
     ///
+    /// A stream has a key and a buffer of its own, so it pays from about 64 KiB. Seal anything shorter as a value.
+    ///
     /// `name` is a declared name with a place, such as `state@m1`. The stream opens under any name with this label.
     /// **Keep the stored keys outside the stream**, or a sealed backup locks them in.
     ///
