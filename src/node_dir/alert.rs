@@ -125,12 +125,12 @@ impl fmt::Display for Alert {
             }
             Self::Exposed { provider } => write!(
                 f,
-                "a leak has exposed the slot of the provider {provider}: enroll it again, or if the provider \
-                 itself has leaked, remove the slot and declare the leak again"
+                "a leak has exposed the slot of the provider {provider}: `enroll` it again, or if the provider \
+                 itself has leaked, `unenroll` it and declare the `leak` again"
             ),
             Self::Stale { provider } => write!(
                 f,
-                "the slot of the provider {provider} is out of date: enroll it again, in the phase of the \
+                "the slot of the provider {provider} is out of date: `enroll` it again, in the phase of the \
                  boot that starts the node"
             ),
             Self::Renewal { provider, error } => {
@@ -144,12 +144,12 @@ impl fmt::Display for Alert {
             }
             Self::Unlocked => f.write_str(
                 "the lock is off, so the next start will refuse the key file: lock the cluster again, or \
-                 set LockPolicy::Any before the node restarts",
+                 let the program accept a key file without a lock before the node restarts",
             ),
             Self::KeyCommandDropped { count } => write!(
                 f,
                 "key commands that no manager has made were dropped, {count} in all: find the client that \
-                 sends them, and check that forwarded commands go to `write_as_leader`"
+                 sends them; if there is none, tell the program's author"
             ),
             Self::Shortage(error) => {
                 write!(f, "raft waits for disk space or a file descriptor, so free some: {error}")
@@ -170,10 +170,9 @@ impl fmt::Display for Alert {
                 write!(f, "new rows are sealed under an old key, until a new one can be saved: {error}")
             }
             Self::RowsUnopened => f.write_str(
-                "the program's `save` has opened no row, so no other node and no restore could read this node's \
-                 snapshot: keep the node's files, and add no node; change the program to call RowKeys::save_rows \
-                 and load_rows, and then make a backup on this node, which ends this problem; if `save` writes \
-                 no sealed row, call RowKeys::trust_save instead",
+                "the program has saved a snapshot without opening a row, so no other node and no restore could read it: \
+                 keep the node's files, add no node, and show the program's author the runbook's \"A snapshot has copied \
+                 rows\"; once the program is corrected, a `backup` on this node ends this problem",
             ),
             Self::Healed { file } => write!(
                 f,

@@ -216,9 +216,9 @@ fn advice(id: u64, duty: &Duty) -> String {
             format!("replace its TLS key: kv-server renew {id}")
         }
         Duty::ChangeUnlockKey => {
-            format!("{duty}: kv-server new-key FILE, and kv-server rotate FILE")
+            format!("{duty:#}: kv-server new-key FILE, and kv-server rotate FILE")
         }
-        Duty::ConfirmUnlockKey => format!("{duty}: kv-server confirm FILE"),
+        Duty::ConfirmUnlockKey => format!("{duty:#}: kv-server confirm FILE"),
         Duty::Replace(Exposed::Provider(_)) => "renew its slot for Vault: kv-server enroll".to_owned(),
         Duty::ReplaceRecoveryKey => {
             "the recovery key is exposed, so pass the current unlock key to kv-server drop-recovery FILE".to_owned()
@@ -230,6 +230,6 @@ fn advice(id: u64, duty: &Duty) -> String {
             format!("these nodes are silent, so wait, start them, or `remove` one that is gone for good:{}", names(nodes))
         }
         Duty::AwaitActions(nodes) => format!("do the pending actions of these nodes:{}", names(nodes)),
-        _ => duty.to_string(),
+        _ => format!("{duty:#}"),
     }
 }

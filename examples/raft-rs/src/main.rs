@@ -71,7 +71,7 @@ fn main() -> Result<()> {
     let new_key = UnlockKey::generate()?; // the operator saves it first
     cluster.nodes[&next].keys().change("alice", &KeyIntent::rotate(&new_key))?;
     for duty in cluster.nodes[&next].keys().duties() {
-        println!("after a change of the unlock key, node {next} says: {duty}");
+        println!("after a change of the unlock key, node {next} says: {duty:#}");
     }
 
     for (_, node) in std::mem::take(&mut cluster.nodes) {

@@ -13,6 +13,9 @@ use crate::keyring::{Exposed, Keyring, Status};
 use crate::store::{Change, Store};
 
 /// A step that an operator has to take after a lock, a leak or a loss. [`Replica::duties`] lists them.
+///
+/// `Display` gives the operator's text, with the order that ends the duty. If your program has commands of its own, `{:#}` leaves
+/// that order out.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
@@ -26,7 +29,7 @@ pub enum Duty {
     DeclareLeak,
     /// Confirm the pending unlock key. Until then, the previous one opens every manager too.
     ConfirmUnlockKey,
-    /// Run the maintenance of this manager.
+    /// This manager has maintenance to do. One from a raft adapter's `open` or `open_with` does it by itself. Otherwise call `maintain`.
     Maintain,
     /// Replace an attachment or a slot of this manager's own.
     ///
@@ -71,10 +74,29 @@ pub enum Duty {
     MakeRoom(u64, PathBuf),
 }
 
-impl fmt::Display for Duty {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl Duty {
+    /// Returns the operator's order that ends this duty. It is public for the raft adapters.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn order(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::ConfirmUnlockKey => "confirm NEW_KEY",
+            Self::ChangeUnlockKey => "rotate NEW_KEY",
+            Self::BeginIncarnation => "next-incarnation",
+            Self::DeclareLeak => "leak NEW_KEY",
+            Self::ReplaceRecoveryKey => "drop-recovery KEY",
+            Self::EnrollRecoveryKey => "enroll-recovery CARD KEY",
+            Self::Replace(Exposed::Provider(_)) => "enroll PROVIDER",
+            _ => return None,
+        })
+    }
+
+    fn describe(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (text, nodes): (_, &[NodeId]) = match self {
-            Self::RepairAudit => ("reopen the node, or start a new audit file if that fails", &[]),
+            Self::RepairAudit => (
+                "the audit file lacks events: restart the node, or start a new audit file if that fails",
+                &[],
+            ),
             Self::RestoreAudit => (
                 "the audit file was moved or emptied, so the next start would fail: move it back, or stop the \
                  node and run `nodeseal audit restart` on its directory",
@@ -94,14 +116,14 @@ impl fmt::Display for Duty {
                  enroll a new one, or decline",
                 &[],
             ),
-            Self::Maintain => ("run this manager's maintenance", &[]),
+            Self::Maintain => ("wait for this node's maintenance of its keys", &[]),
             Self::AwaitManagers(nodes) => (
-                "these managers have not reported since the latest key change, so start any that are down, \
+                "these nodes have not reported since the latest key change, so start any that are down, \
                  and remove only one that is gone for good:",
                 nodes,
             ),
             Self::AwaitActions(nodes) => (
-                "these managers have followed the key change, so do their own pending actions:",
+                "these nodes have followed the key change, so do their own pending actions:",
                 nodes,
             ),
             Self::ChangeUnlockKey => ("change the unlock key once more", &[]),
@@ -116,16 +138,24 @@ impl fmt::Display for Duty {
                 return write!(
                     f,
                     "the attachment {name} was exposed: if it encrypts data, first rebuild that data under \
-                     another key, or it becomes unreadable; then replace or detach it (Keyring::attach), and \
+                     another key, or it becomes unreadable; then let the program replace it, and \
                      before the last rotation of the unlock key, revoke the old one wherever it is trusted \
                      and close its connections"
                 );
             }
-            Self::Replace(exposed) => return write!(f, "{exposed}"),
+            Self::Replace(exposed) => return write!(f, "the {exposed:#}"),
             Self::ReplaceNodeKeys(nodes) => ("replace the node keys whose cards leaked:", nodes),
         };
         f.write_str(text)?;
         nodes.iter().try_for_each(|node| write!(f, " {node}"))
+    }
+}
+
+impl fmt::Display for Duty {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.describe(f)?;
+        let order = self.order().filter(|_| !f.alternate());
+        order.iter().try_for_each(|order| write!(f, " [order: {order}]"))
     }
 }
 

@@ -43,13 +43,13 @@ pub enum DatabaseDuty {
     Repair,
     /// Replace or remove this slot, which a leak exposed.
     ReplaceSlot(SlotStatus),
-    /// Two unlock keys are valid: keep one.
+    /// Two unlock keys are valid: keep one, with `KeyChange::KeepUnlockKey`.
     KeepUnlockKey,
     /// The stored keys were repaired. Repeat later key changes, and [dismiss](super::SharedKeys::dismiss) this record.
     ReviewRepair(String),
     /// Call `maintain`, which has tenants to rotate, rows to re-seal or DEKs to disable.
     Maintain,
-    /// This label has so many unsealed rows.
+    /// This label has so many unsealed rows. Call `migrate`.
     Migrate(String, u64),
     /// This label has so many rows that are damaged or under unknown DEKs.
     Unreadable(String, u64),
@@ -89,7 +89,7 @@ impl fmt::Display for DatabaseDuty {
         match self {
             Self::Repair => f.write_str(
                 "rows are newer than the restored keys: do not restart this node, and let it re-seal those \
-                 rows (SharedKeys::repair)",
+                 rows",
             ),
             Self::ReplaceSlot(SlotStatus { provider: Some(name), .. }) => write!(
                 f,
@@ -101,23 +101,21 @@ impl fmt::Display for DatabaseDuty {
             Self::RenewSlot(name) => write!(
                 f,
                 "the slot {name} is under an earlier key of its service: keep that key until every \
-                 node's provider has the new one, and you have renewed the slot (SharedKeys::set_provider)"
+                 node's provider has the new one, and you have renewed the slot"
             ),
             Self::DeadSlot(name) => write!(
                 f,
                 "the provider {name} did not open its slot in the daily test: restart no node that needs \
-                 it, and unless you shut it out on purpose, restore its access or enroll it again \
-                 (SharedKeys::set_provider)"
+                 it, and unless you shut it out on purpose, restore its access or enroll it again"
             ),
             Self::MissingSlot(name) => write!(
                 f,
                 "the provider {name} has no slot, so it starts no node: if it has leaked or was removed \
                  on purpose, do not enroll it, and take it out of this node's configuration; otherwise \
-                 enroll it (SharedKeys::set_provider)"
+                 enroll it"
             ),
             Self::KeepUnlockKey => f.write_str(
-                "two unlock keys are valid: give every node the new one, then drop the old one \
-                 (KeyChange::KeepUnlockKey)",
+                "two unlock keys are valid: give every node the new one, then drop the old one",
             ),
             Self::ReviewRepair(record) => write!(
                 f,
@@ -127,10 +125,10 @@ impl fmt::Display for DatabaseDuty {
             ),
             Self::Maintain => f.write_str(
                 "older DEKs are still in use: run the maintenance, and deal with the rows that it \
-                 leaves (SharedKeys::maintain)",
+                 leaves",
             ),
             Self::Migrate(label, count) => {
-                write!(f, "{label} has unsealed rows ({count}): seal them (SharedKeys::migrate)")
+                write!(f, "{label} has unsealed rows ({count}): seal them")
             }
             Self::Unreadable(label, count) => write!(
                 f,
@@ -161,15 +159,14 @@ impl fmt::Display for DatabaseDuty {
                 "this node has no table for the label {label}, so it cannot re-seal those rows, or \
                  disable or destroy a DEK: run the maintenance on a node that has all labels"
             ),
-            Self::Destroy(Duration::ZERO) => f.write_str("DEKs are disabled: destroy them (SharedKeys::destroy)"),
+            Self::Destroy(Duration::ZERO) => f.write_str("DEKs are disabled: destroy them"),
             Self::Destroy(wait) => {
                 let hours = wait.as_secs().div_ceil(3600);
-                write!(f, "DEKs are disabled: destroy them in {hours} h (SharedKeys::destroy)")?;
+                write!(f, "DEKs are disabled: destroy them in {hours} h")?;
                 if wait.saturating_sub(WEEK).as_secs() >= 3600 {
                     f.write_str(
                         "; that is more than a week because a node's clock was ahead, or this one's is \
-                         behind: correct it, and after a week destroy them without a further wait \
-                         (Permit::After(Duration::ZERO))",
+                         behind: correct it, and after a week destroy them without a further wait",
                     )?;
                 }
                 Ok(())

@@ -211,8 +211,8 @@ fn slot(slot: SlotStatus) -> Slot {
 
 /// Names the order that ends a pending action.
 fn action(duty: &Duty, dir: Option<&NodeDir>) -> Action {
-    let order = match duty {
-        Duty::Maintain => return Action::new(MAINTAINING, None),
+    match duty {
+        Duty::Maintain => Action::new(MAINTAINING, None),
         Duty::Replace(Exposed::Provider(name)) => {
             let provider = dir.and_then(|it| it.find_provider(name));
             let (remedy, order) = match provider.map(|it| it.depends_on_boot()) {
@@ -226,18 +226,11 @@ fn action(duty: &Duty, dir: Option<&NodeDir>) -> Action {
                     Some(format!("unenroll {name} KEY")),
                 ),
             };
-            return Action {
+            Action {
                 text: format!("a leak has exposed the slot of the provider {name}: {remedy}"),
                 order,
-            };
+            }
         }
-        Duty::ConfirmUnlockKey => "confirm NEW_KEY",
-        Duty::ChangeUnlockKey => "rotate NEW_KEY",
-        Duty::BeginIncarnation => "next-incarnation",
-        Duty::DeclareLeak => "leak NEW_KEY",
-        Duty::ReplaceRecoveryKey => "drop-recovery KEY",
-        Duty::EnrollRecoveryKey => "enroll-recovery CARD KEY",
-        _ => return Action::new(duty, None),
-    };
-    Action::new(duty, Some(order))
+        _ => Action::new(format!("{duty:#}"), duty.order()),
+    }
 }

@@ -51,10 +51,10 @@ impl Running {
     pub(super) async fn duties(&self) -> Result<Reply> {
         self.current().await?;
         let line = |duty: &Duty| match duty {
-            Duty::ChangeUnlockKey => format!("{duty} (`swarm unlock-key rotate`)\n"),
-            Duty::ConfirmUnlockKey => format!("{duty} (`swarm unlock-key confirm`)\n"),
-            Duty::DeclareLeak => format!("{duty} (`swarm unlock-key leaked`)\n"),
-            _ => format!("{duty}\n"),
+            Duty::ChangeUnlockKey => format!("{duty:#} (`swarm unlock-key rotate`)\n"),
+            Duty::ConfirmUnlockKey => format!("{duty:#} (`swarm unlock-key confirm`)\n"),
+            Duty::DeclareLeak => format!("{duty:#} (`swarm unlock-key leaked`)\n"),
+            _ => format!("{duty:#}\n"),
         };
         let lines: String = self.manager.duties().await?.iter().map(line).collect();
         Ok(if lines.is_empty() { Reply::Done } else { Reply::Text(lines) })

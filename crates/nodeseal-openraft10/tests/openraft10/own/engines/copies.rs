@@ -53,7 +53,7 @@ macro_rules! copies {
                 assert_eq!(group.disks[0].read_file(BACKUP.as_ref()), good);
                 until(async || with(&group.dirs[0], "rows_unopened").await == (true, false)).await;
                 until(async || {
-                    group.alerts.try_iter().any(|it| it.to_string().contains("save_rows"))
+                    group.alerts.try_iter().any(|it| matches!(it, nodeseal::Alert::RowsUnopened))
                 })
                 .await;
                 manager.backup_alone("/rescue").await.unwrap();
