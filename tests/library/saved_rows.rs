@@ -67,6 +67,23 @@ fn a_long_row_reaches_another_node_and_what_follows_the_rows_is_left_unread() {
 }
 
 #[test]
+fn many_rows_keep_their_order_and_tables_and_each_gets_a_nonce_of_its_own() {
+    let ((_node, keys), (_other, others)) = (node(), node());
+    let row = |n: usize| (format!("t{}", n / 300), n.to_string().into_bytes(), vec![7; n % 2 * n]);
+    let plain: Vec<Row> = (0..1000).map(row).collect();
+    let seal = |(table, name, value): &Row| {
+        (table.clone(), name.clone(), keys.seal(table, name, value).unwrap())
+    };
+    let saved = save(&keys, &Vec::from_iter(plain.iter().map(seal))).unwrap();
+    let [first, second] = [(); 2].map(|()| load(&others, &mut &saved[..]).unwrap());
+    assert_eq!(Vec::from_iter(first.iter().map(|row| opened(&others, row))), plain);
+    // A row has 9 bytes that name its key, and then the nonce.
+    let nonces =
+        std::collections::BTreeSet::from_iter(first.iter().chain(&second).map(|it| &it.2[9..33]));
+    assert_eq!(nonces.len(), 2000);
+}
+
+#[test]
 fn rows_that_are_cut_short_foreign_or_of_a_later_version_do_not_load() {
     let (_node, keys) = node();
     let refusal =
