@@ -151,7 +151,6 @@ impl Keyring {
         if self.provider_blob(name).is_none() {
             return Ok(());
         }
-        ways::check_enrollment(provider, within)?;
         self.replace_provider(name, provider, within, |_| true)
     }
 

@@ -6,7 +6,7 @@ use super::alert::Alert;
 use super::{Named, NodeDir, WITHIN};
 use crate::error::{Error, Misuse, Result};
 use crate::key::SlotId;
-use crate::keyring::{Exposed, Keyring, Provider, Slot, WayError, is_stale};
+use crate::keyring::{Exposed, Keyring, Provider, Slot, WayError, check_enrollment, is_stale};
 use crate::secret::SecretKey;
 
 const LATER_PHASE: Misuse = Misuse::State(
@@ -63,6 +63,7 @@ impl NodeDir {
         {
             return Err(Error::from(LATER_PHASE).into());
         } else {
+            check_enrollment(&named.provider, WITHIN)?;
             keyring.renew_provider(name, &named.provider, WITHIN)?;
         }
         self.note_test(number, None);

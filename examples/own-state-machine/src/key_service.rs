@@ -51,8 +51,8 @@ impl Provider for KeyService {
         }
     }
 
-    fn is_stale(&self, blob: &[u8]) -> bool {
-        self.connect().is_ok_and(|state| blob.first() < Some(&state.newest))
+    fn try_is_stale(&self, blob: &[u8]) -> Result<bool, WayError> {
+        Ok(blob.first() < Some(&self.connect()?.newest))
     }
 }
 

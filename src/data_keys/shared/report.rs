@@ -67,7 +67,8 @@ pub enum DatabaseDuty {
     Destroy(Duration),
     /// This node lacks the table of this label, so it re-seals none of its rows, and disables and destroys no DEK.
     Unmapped(String),
-    /// The provider with this name has a newer key than its slot. Once the provider of every node has that key, call
+    /// The provider with this name has a newer key than its slot, or has not said that the slot is fresh. In an outage, wait.
+    /// Otherwise, once the provider of every node has that key, call
     /// [`set_provider`](super::SharedKeys::set_provider), and only then delete the old key.
     ///
     /// The maintenance does not do that itself: it cannot know whether the providers of the other nodes, which may be
@@ -100,8 +101,8 @@ impl fmt::Display for DatabaseDuty {
             }
             Self::RenewSlot(name) => write!(
                 f,
-                "the slot {name} is under an earlier key of its service: keep that key until every \
-                 node's provider has the new one, and you have renewed the slot"
+                "the service of the slot {name} has a newer key, or has not answered: keep its earlier keys; if it has a \
+                 newer one, renew the slot once every node's provider has that"
             ),
             Self::DeadSlot(name) => write!(
                 f,
