@@ -61,7 +61,11 @@ pub(crate) fn certificates(
     }
     // The file may hold a private key too.
     let blocks = text.split(BEGIN).skip(1).map(|rest| Zeroizing::new([BEGIN, rest].concat()));
-    Ok(blocks.map(|block| CertificateDer::from_pem_slice(block.as_bytes()).ok()).collect())
+    let mut found =
+        Vec::from_iter(blocks.map(|block| CertificateDer::from_pem_slice(block.as_bytes()).ok()));
+    // A block may have lost its first line.
+    found.resize(found.len().max(text.matches("END CERTIFICATE-").count()), None);
+    Ok(found)
 }
 
 /// Returns the private key of a file in PEM or DER.

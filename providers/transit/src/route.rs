@@ -26,8 +26,8 @@ impl Route {
             || refused("the address must look like https://vault:8200, without a user or a query");
         let uri = address.parse::<Uri>().ok().filter(|_| !address.contains(['@', '?', '#']));
         let uri = uri.ok_or_else(malformed)?;
-        let is_local =
-            uri.host() == Some("localhost") || ip(&uri).is_some_and(|ip| ip.is_loopback());
+        let is_local = uri.host().is_some_and(|it| it.eq_ignore_ascii_case("localhost"))
+            || ip(&uri).is_some_and(|ip| ip.is_loopback());
         let uses_tls = match uri.scheme_str() {
             Some("https") => true,
             Some("http") if is_local => false,
@@ -42,7 +42,11 @@ impl Route {
         let is_http =
             |it: &Proxy| matches!(it.protocol(), ProxyProtocol::Http | ProxyProtocol::Https);
         // The error leaves the proxy out, because that may hold a password.
-        let malformed = || refused("the proxy must look like http://proxy:3128");
+        let malformed = || {
+            refused(
+                "the proxy, which may have come from HTTPS_PROXY, must look like http://proxy:3128: SOCKS is not supported",
+            )
+        };
         let parse = |text| Proxy::new(text).ok().filter(is_http).ok_or_else(malformed);
         proxy.filter(|_| !self.is_local).map(parse).transpose()
     }

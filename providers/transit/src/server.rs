@@ -134,11 +134,13 @@ impl Server {
         let field = |name| fields.iter().find(|it| it[0] == name).map(|it| it[1]);
         // A server can issue such a secret, so it is sent all the same.
         let is_decorated = |secret: Option<&str>| {
-            secret.is_some_and(|it| it.trim_end_matches('=').contains(['=', '\'']))
+            secret.is_some_and(|it| it.trim_end_matches('=').contains(['=', '\'', '`']))
         };
         let (secret_id, jwt) = (field("secret_id"), field("jwt"));
         Some(match status {
-            400 if told.contains("message authentication failed") => {
+            400 if told.contains("message authentication failed")
+                || told.contains("version is too new") =>
+            {
                 "the slot was made with other settings or another key"
             }
             500 if told.contains("active cluster node not found") => {
@@ -147,7 +149,10 @@ impl Server {
             400 | 403 | 404 | 500 if self.address.ends_with("/v1") => {
                 "remove /v1 from the end of the address"
             }
-            400 | 403 | 500 if is_decorated(token) => {
+            400 | 403 | 500
+                if is_decorated(token)
+                    || token.is_some() && told.contains("namespace from the token") =>
+            {
                 "the token file must hold only the token, without a name or quotes"
             }
             400 | 403 | 500 if is_decorated(secret_id) => {
@@ -240,6 +245,12 @@ impl Server {
         let route = if self.agent.config().proxy().is_some() { ", through its proxy" } else { "" };
         let at = format!("{}{route}", self.address);
         match (tls, io, self.advice) {
+            (
+                Some(rustls::Error::InvalidCertificate(rustls::CertificateError::Other(error))),
+                ..,
+            ) => refused(&format!(
+                "{at}: if the server's certificate calls itself a CA, add that certificate to the CA file: {error}"
+            )),
             (Some(error @ rustls::Error::InvalidCertificate(_)), _, Some(advice)) => {
                 refused(&format!("{at}: {advice}: {error}"))
             }

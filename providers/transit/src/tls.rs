@@ -5,10 +5,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use nodeseal::keyring::WayError;
+use rustls::InconsistentKeys::KeyMismatch;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{
     CertificateError, ClientConfig, ClientConnection, DigitallySignedStruct, Error, RootCertStore,
     SignatureScheme, StreamOwned,
@@ -56,17 +58,30 @@ impl Tls {
         let by_ca = WebPkiServerVerifier::builder_with_provider(roots.into(), Arc::clone(&crypto));
         let verifier =
             Arc::new(Verifier { by_ca: by_ca.build().map_err(|_| refused(if_none))?, listed });
-        let config =
-            ClientConfig::builder_with_provider(crypto).with_safe_default_protocol_versions();
+        let config = ClientConfig::builder_with_provider(Arc::clone(&crypto))
+            .with_safe_default_protocol_versions();
         let config = config.map_err(|error| refused(&error.to_string()))?;
         let config = config.dangerous().with_custom_certificate_verifier(verifier);
         let config = if let Some((certificate, key)) = client {
             let chain = Option::from_iter(files::certificates("client certificate", certificate)?);
             let chain = chain
                 .ok_or_else(|| refused("the client certificate file has a damaged certificate"))?;
-            config.with_client_auth_cert(chain, files::private_key(key)?).map_err(|error| {
-                refused(&format!("the client certificate file has no certificate in X.509 v3 for the client key: {error}"))
-            })?
+            let key = crypto.key_provider.load_private_key(files::private_key(key)?);
+            let own = CertifiedKey::new(
+                chain,
+                key.map_err(|error| refused(&format!("the client key file: {error}")))?,
+            );
+            // Other errors are left to the server, which also takes a certificate of version 1, as `openssl x509 -req` makes.
+            if let Err(
+                Error::InconsistentKeys(KeyMismatch)
+                | Error::InvalidCertificate(CertificateError::BadEncoding),
+            ) = own.keys_match()
+            {
+                return Err(refused(
+                    "the client certificate file has no certificate for the client key, in PEM or DER",
+                ));
+            }
+            config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)))
         } else {
             config.with_no_client_auth()
         };
@@ -93,7 +108,9 @@ impl ServerCertVerifier for Verifier {
         match self.by_ca.verify_server_cert(own, chain, name, ocsp, now) {
             // The dates are checked first, and have errors of their own. `Other` is for a CA that is used as a server.
             Err(Error::InvalidCertificate(
-                CertificateError::Other(_) | CertificateError::UnknownIssuer,
+                CertificateError::Other(_)
+                | CertificateError::UnknownIssuer
+                | CertificateError::UnsupportedSignatureAlgorithmContext { .. },
             )) if self.listed.contains(own) => {
                 verify_server_name(&ParsedCertificate::try_from(own)?, name)?;
                 Ok(ServerCertVerified::assertion())

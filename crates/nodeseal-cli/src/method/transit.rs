@@ -61,7 +61,8 @@ pub struct TransitKey {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_key_file: Option<PathBuf>,
     /// The proxy through which the server is reached, or an empty text for none. The default is `$HTTPS_PROXY`, unless
-    /// `$NO_PROXY` lists the server. Loopback is never proxied.
+    /// `$NO_PROXY` lists the server. Loopback is never proxied. A password in that variable is saved with the settings, so add
+    /// the method again when it changes.
     #[arg(long, value_name = "URL")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub proxy: Option<String>,
@@ -149,7 +150,7 @@ fn fault(path: &Path, data: &Path) -> Option<&'static str> {
     // `/dev/stdin` can lead to a regular file, so each link on the way counts.
     for _ in 0..MAX_LINKS {
         let dir = fs::canonicalize(hop.parent()?).ok()?;
-        if dir.starts_with("/proc") || dir.starts_with("/dev/fd") {
+        if ["/proc", "/dev/fd"].iter().any(|it| hop.starts_with(it) || dir.starts_with(it)) {
             return Some(stream);
         } else if data.as_ref().is_some_and(|data| dir.starts_with(data)) {
             return Some(

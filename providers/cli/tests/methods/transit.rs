@@ -102,9 +102,17 @@ fn only_a_lasting_token_in_a_lasting_file_is_added_and_a_failed_question_is_no_p
             std::os::unix::fs::symlink(target, place.path(link)).unwrap();
         }
         assert!(place.command("mkfifo", "pipe").status().unwrap().success());
-        for file in
-            ["limited", "-", "/dev/stdin", "/dev/fd/0", "input", "pipe", "data/token", "inside"]
-        {
+        for file in [
+            "limited",
+            "-",
+            "/dev/stdin",
+            "/dev/fd/0",
+            "/proc/self/cwd/token",
+            "input",
+            "pipe",
+            "data/token",
+            "inside",
+        ] {
             assert!(!add(file), "{file}");
         }
         assert!(add("link"));

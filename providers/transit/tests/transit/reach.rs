@@ -45,7 +45,7 @@ fn a_ca_file_is_read_as_people_save_it() {
         let (ca, other) = (vault.read("vault-ca.pem"), vault.read("other.pem"));
         write(&vault.path("saved"), utf16(&ca));
         assert!(opens(&provider, &blob));
-        for (from, to) in [("MII", "M!I"), ("MII", "AAA"), ("-----END", "")] {
+        for (from, to) in [("MII", "M!I"), ("MII", "AAA"), ("-----END", ""), ("-BEGIN", "BEGIN")] {
             write(&vault.path("saved"), other.replace(from, to) + &ca);
             assert!(opens(&provider, &blob), "{to}");
             for saved in [ca.replace(from, to) + &other, ca.replace(from, to)] {
@@ -65,10 +65,15 @@ fn a_server_gets_the_client_certificate_that_it_demands() {
         let with = |cert, key| bare.clone().client_cert(vault.path(cert), vault.path(key));
         vault.run(
             "cat client.pem client.key >both; openssl x509 -in client.pem -outform der -out cert.der
-             openssl pkey -in client.key -outform der -out key.der",
+             openssl pkey -in client.key -outform der -out key.der
+             openssl req -new -key other.key -subj /CN=node | openssl x509 -req -CA client.pem -CAkey client.key -out plain.pem",
         );
-        for (cert, key) in [("client.pem", "client.key"), ("both", "both"), ("cert.der", "key.der")]
-        {
+        for (cert, key) in [
+            ("client.pem", "client.key"),
+            ("both", "both"),
+            ("cert.der", "key.der"),
+            ("plain.pem", "other.key"),
+        ] {
             assert!(opens(&with(cert, key), &blob), "{cert}");
         }
         for provider in

@@ -117,11 +117,14 @@ fn each_call_renews_a_token_and_enrollment_refuses_only_one_with_limited_uses() 
             create("-orphan -period=1h");
             assert!(!is_renewed() && call() && is_renewed());
         }
+        vault.run("vault policy read nodeseal | grep -v auth/token | vault policy write narrow -");
+        vault.run("vault token create -policy=narrow -no-default-policy -field=token >token");
+        assert!(provider.check_enrollment().is_ok() && opens(&provider, &blob));
         for options in ["-ttl=5m -renewable=false", "-type=batch", "-no-default-policy"] {
             create(options);
             assert!(provider.check_enrollment().is_ok() && opens(&provider, &blob), "{options}");
         }
-        for options in ["-use-limit=1", "-use-limit=1000"] {
+        for options in ["-use-limit=1", "-use-limit=1000 -no-default-policy"] {
             create(options);
             assert!(is_refused(provider.check_enrollment()), "{options}");
         }
@@ -140,7 +143,7 @@ fn an_error_points_at_the_setting_or_file_that_has_caused_it() {
             vault.read("secret-id"),
         );
         let login = Login::token_file(vault.path("token"));
-        for form in ["NAME=@\n", "'@'", "\"@\"", "export NAME=@"] {
+        for form in ["NAME=@\n", "'@'", "\"@\"", "export NAME=@", "`@`"] {
             write(&vault.path("token"), form.replace('@', &token));
             write(&vault.path("secret-id"), form.replace('@', &id));
             let error = said(with(vault, "nodeseal", login.clone()).unwrap(CONTEXT, &blob));
