@@ -9,6 +9,14 @@ mod databases {}
 mod engine_free {}
 
 #[cfg(doctest)]
+#[doc = include_str!("src/embed/other-engines.md")]
+mod other_engines {}
+
+#[cfg(doctest)]
+#[doc = include_str!("src/embed/own-network.md")]
+mod own_network {}
+
+#[cfg(doctest)]
 #[doc = include_str!("src/embed/own-database.md")]
 mod own_database {}
 
@@ -21,28 +29,12 @@ mod own_log {}
 mod own_state_machine {}
 
 #[cfg(doctest)]
-#[doc = include_str!("src/life/first-start.md")]
-mod first_start {}
-
-#[cfg(doctest)]
-#[doc = include_str!("src/life/join.md")]
-mod join {}
-
-#[cfg(doctest)]
 #[doc = include_str!("src/life/reboot.md")]
 mod reboot {}
 
 #[cfg(doctest)]
-#[doc = include_str!("src/life/rotation.md")]
-mod rotation {}
-
-#[cfg(doctest)]
 #[doc = include_str!("src/life/recovery.md")]
 mod recovery {}
-
-#[cfg(doctest)]
-#[doc = include_str!("src/life/leak.md")]
-mod leak {}
 
 #[cfg(doctest)]
 #[doc = include_str!("src/life/restore.md")]
