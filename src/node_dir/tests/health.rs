@@ -105,7 +105,7 @@ fn a_provider_that_was_out_of_reach_is_tested_until_it_returns() {
     assert_eq!(with(&dir, &[]), READY);
     assert_eq!(value(&dir, "provider_can_unlock", "it"), Some(1.0));
     assert!(matches!(machine.alerted()[..], [Alert::Drill { .. }]));
-    assert_eq!(machine.device.wraps.load(SeqCst), 1);
+    assert_eq!(machine.device.wraps.load(SeqCst), 2, "the enrollment, and the retest's renewal");
 }
 
 #[test]
