@@ -125,13 +125,12 @@ impl fmt::Display for Alert {
             }
             Self::Exposed { provider } => write!(
                 f,
-                "a leak has exposed the slot of the provider {provider}: `enroll` it again, or if the provider \
+                "a leak has exposed the slot of the provider {provider}: `enroll` it again (a TPM at the next boot), or if the provider \
                  itself has leaked, `unenroll` it and declare the `leak` again"
             ),
             Self::Stale { provider } => write!(
                 f,
-                "the slot of the provider {provider} is out of date: `enroll` it again, in the phase of the \
-                 boot that starts the node"
+                "the slot of the provider {provider} is out of date: let the node's program enroll it at the next boot"
             ),
             Self::Renewal { provider, error } => {
                 write!(f, "the slot of the provider {provider} was not renewed: {error}")

@@ -86,7 +86,6 @@ impl Duty {
             Self::DeclareLeak => "leak NEW_KEY",
             Self::ReplaceRecoveryKey => "drop-recovery KEY",
             Self::EnrollRecoveryKey => "enroll-recovery CARD KEY",
-            Self::Replace(Exposed::Provider(_)) => "enroll PROVIDER",
             _ => return None,
         })
     }
@@ -116,7 +115,10 @@ impl Duty {
                  enroll a new one, or decline",
                 &[],
             ),
-            Self::Maintain => ("wait for this node's maintenance of its keys", &[]),
+            Self::Maintain => (
+                "wait for this node's maintenance of its keys; if that lasts, the program is not running it",
+                &[],
+            ),
             Self::AwaitManagers(nodes) => (
                 "these nodes have not reported since the latest key change, so start any that are down, \
                  and remove only one that is gone for good:",
