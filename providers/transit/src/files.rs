@@ -29,7 +29,8 @@ pub(crate) fn read_all(from: impl Read) -> std::io::Result<Zeroizing<Vec<u8>>> {
 /// Returns a file's bytes, and its text without surrounding white space. An agent may not have written it yet, so a missing or
 /// empty one is an outage. Errors name only its directory, because its name may wrongly be the secret itself.
 fn read(what: &str, path: &Path) -> Result<(Zeroizing<Vec<u8>>, Zeroizing<String>), WayError> {
-    let dir = path.parent().filter(|it| it.is_absolute()).unwrap_or(Path::new(".")).display();
+    let dir = path.parent().filter(|it| it.is_absolute());
+    let dir = dir.map_or_else(|| "the working directory or below".into(), Path::to_string_lossy);
     let gone = |why: &dyn Display| WayError::Gone(format!("the {what} file in {dir}: {why}"));
     let bytes = File::open(path).and_then(read_all).map_err(|error| gone(&error))?;
     let (text, _) = decode_saved(&bytes);

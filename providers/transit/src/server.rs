@@ -161,9 +161,7 @@ impl Server {
             400 | 403 | 500 if is_decorated(jwt) => {
                 "the service account token file must hold only the token, without a name or quotes"
             }
-            400 if secret_id.is_some() => {
-                "the secret ID may be spent or expired, so limit neither its uses nor its lifetime"
-            }
+            400 if secret_id.is_some() => "the secret ID may be spent, expired or another role's",
             403 if secret_id.is_some() => {
                 "check the login's mount, and whether the role is locked out"
             }
@@ -249,7 +247,7 @@ impl Server {
                 Some(rustls::Error::InvalidCertificate(rustls::CertificateError::Other(error))),
                 ..,
             ) => refused(&format!(
-                "{at}: if the server's certificate calls itself a CA, add that certificate to the CA file: {error}"
+                "{at}: if the server's certificate is self-signed or calls itself a CA, name that certificate as the CA file: {error}"
             )),
             (Some(error @ rustls::Error::InvalidCertificate(_)), _, Some(advice)) => {
                 refused(&format!("{at}: {advice}: {error}"))
