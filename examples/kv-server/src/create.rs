@@ -3,19 +3,20 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use nodeseal::RecoveryKey;
+use nodeseal::keyring::WayError;
 use nodeseal::store::StoreBackup;
-use nodeseal_openraft10::{found, join, restore_with};
+use nodeseal::{RecoveryKey, Store};
+use nodeseal_openraft10::{CreateError, found, join, restore_with};
 use openraft::BasicNode;
 use serde::{Deserialize, Serialize};
 
-use crate::Result;
 use crate::files::{self, Secret};
 use crate::node::{self, ATTACHMENT};
 use crate::revoked::{ALL_NODES, Cutoffs};
 use crate::rows::{Rows, Types};
 use crate::tls::Credentials;
-use crate::vault::{PROVIDER, Vault};
+use crate::vault::{ENROLL, PROVIDER, Vault};
+use crate::{Error, Result};
 
 /// All that a new node needs from the operator. It travels through a pipe, so that no file holds its TLS key.
 #[derive(Serialize, Deserialize)]
@@ -40,21 +41,24 @@ pub(crate) fn create(path: &Path, vault: &Vault) -> Result {
         (vault.add_to(node::describe(path, id)?), Credentials::new(identity.0.expose())?.holder);
     let attachments = [(ATTACHMENT, identity.0.expose())];
     // A node does not start without the cutoff for all nodes, so that comes last.
-    let finish = |cutoffs: Cutoffs| node::revoked(path)?.add(&cutoffs);
+    let finish = |made: Result<Store, CreateError>, cutoffs: Cutoffs| match made {
+        Ok(_) => node::revoked(path)?.add(&cutoffs),
+        Err(CreateError::NotEnrolled { error, .. }) => {
+            node::revoked(path)?.add(&cutoffs)?;
+            Err(not_enrolled(error))
+        }
+        Err(error) => Err(error.into()),
+    };
     // The nodes of an earlier cluster may have certificates of the same CA.
     let earlier_nodes = Cutoffs::from([(ALL_NODES.to_owned(), own.issued)]);
     match origin {
-        Origin::Found { address, key } => {
-            found::<Types>(&dir, id, BasicNode::new(address), &key.to_key()?, &attachments)?;
-            finish(earlier_nodes)
-        }
+        Origin::Found { address, key } => finish(
+            found::<Types>(&dir, id, BasicNode::new(address), &key.to_key()?, &attachments),
+            earlier_nodes,
+        ),
         Origin::Join { invitation, cutoffs } => {
-            join(
-                &dir,
-                nodeseal_openraft10::Invitation::read(invitation.0.expose())?,
-                &attachments,
-            )?;
-            finish(cutoffs)
+            let invitation = nodeseal_openraft10::Invitation::read(invitation.0.expose())?;
+            finish(join(&dir, invitation, &attachments), cutoffs)
         }
         Origin::Restore { address, backup, backup_key, new_key } => {
             let backup = match RecoveryKey::from_saved(backup_key.0.expose()) {
@@ -70,14 +74,19 @@ pub(crate) fn create(path: &Path, vault: &Vault) -> Result {
             let address = BasicNode::new(address);
             let (store, _) =
                 restore_with::<Types, _>(backup, Some(&new_key.to_key()?), id, address, create)?;
-            // `found` and `join` do this by themselves.
-            if vault.is_set() {
-                dir.enroll(store.keyring(), PROVIDER)?;
-            }
             if node::revoked(path)?.cutoffs().contains_key(&own.name) {
                 return Err("the backup's cluster has used this id: remove the directory, and choose a new id".into());
             }
-            finish(earlier_nodes)
+            node::revoked(path)?.add(&earlier_nodes)?;
+            // `found` and `join` do this by themselves.
+            if vault.is_set() {
+                dir.enroll(store.keyring(), PROVIDER).map_err(not_enrolled)?;
+            }
+            Ok(())
         }
     }
+}
+
+fn not_enrolled(error: WayError) -> Error {
+    format!("the node is made, but Vault does not unlock it: {error}\n{ENROLL}").into()
 }

@@ -139,11 +139,11 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
             order(Order::EnrollRecovery { card, key }).await.map(drop)
         }
         Command::DeclineRecovery => order(Order::DeclineRecovery).await.map(drop),
-        Command::Enroll => order(Order::Enroll).await.map(drop),
+        Command::Enroll => show(order(Order::Enroll).await?),
         Command::Unenroll { key_file: it } => {
-            order(Order::Unenroll(Secret::unlock_key(&it)?)).await.map(drop)
+            show(order(Order::Unenroll(Secret::unlock_key(&it)?)).await?)
         }
-        Command::Check => order(Order::Check).await.map(drop),
+        Command::Check => show(order(Order::Check).await?),
         Command::Renew { id } => {
             let remote = remote()?;
             let node = nodes.iter().find(|it| it.id == id).ok_or("--nodes lacks this id")?;
@@ -160,8 +160,7 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
             Err("each survivor has a log of its own: name one in --nodes".into())
         }
         Command::Backup { path, alone } => match order(Order::Backup { path, alone }).await {
-            Ok(Answer::Text(text)) => Ok(writeln!(stdout(), "{text}")?),
-            Ok(_) => Err("the node has not answered with a text".into()),
+            Ok(answer) => show(answer),
             Err(error) if alone => Err(error),
             Err(error) => {
                 Err(format!("{error}\nif the majority is lost for good, use `backup --alone`")
@@ -183,6 +182,13 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
             Ok(write!(stdout(), "{}", value.ok_or("nothing is stored under this name")?)?)
         }
     }
+}
+
+fn show(answer: Answer) -> Result {
+    let Answer::Text(text) = answer else {
+        return Err("the node has not answered with a text".into());
+    };
+    Ok(writeln!(stdout(), "{text}")?)
 }
 
 /// Prints each node's answer. It fails if one gives none, or needs a restart.

@@ -14,6 +14,7 @@ use crate::peers::Manager;
 use crate::revoked::{ALL_NODES, Cutoffs, Revoked, merge};
 use crate::rows::{Command, Rows};
 use crate::tls::{Credentials, Tls};
+use crate::vault::ENROLL;
 use crate::{Result, files, log};
 
 /// One attachment holds the TLS key and its certificate, so that no crash can separate them.
@@ -54,7 +55,7 @@ impl Node {
             }
             WayError::File(error) => error.to_string(),
             error if !has_key => {
-                format!("{error}: start the node with --with-key, and run `kv-server enroll`")
+                format!("{error}: {ENROLL}")
             }
             error => error.to_string(),
         })?;

@@ -7,7 +7,7 @@ use nodeseal::cluster::Duty;
 use nodeseal::id::NodeId;
 use nodeseal::keyring::Exposed;
 use nodeseal_openraft10::MemberRefusal;
-use nodeseal_openraft10::order::{Failure, Order as ClusterOrder, Success};
+use nodeseal_openraft10::order::{Failure, Order as ClusterOrder, Report, Success};
 use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
 use tokio::time::sleep;
@@ -67,11 +67,7 @@ pub(crate) enum Answer {
 pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option<Answer>> {
     let (manager, text) = (&node.manager, |text: String| Ok(Some(Answer::Text(text))));
     let give = async |order| manager.operate(by, order).await.outcome;
-    // The report says which nodes have failed, and why.
-    let give_all = async |order| match manager.operate(by, order).await {
-        report if report.outcome.is_ok() => Ok(()),
-        report => Err(report.to_string()),
-    };
+    let give_all = async |order| for_vault(&manager.operate(by, order).await).and_then(text);
     let revoke = |name, before| node.submit(Command::Revoke([(name, before)].into()));
     match order {
         Order::Status => {
@@ -96,6 +92,10 @@ pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option
             let strays = strays.map(|id| {
                 format!("node {id} has a certificate, but is no member: `add` or `remove` it")
             });
+            let is_locked_out =
+                node.dir.health().problems().any(|(kind, _)| kind == "provider_failed");
+            let vault = "Vault would not unlock it: see `status`, and unless you have shut Vault out, `enroll` it";
+            let lines = lines.chain(is_locked_out.then(|| vault.to_owned()));
             return text(Vec::from_iter(strays.chain(lines)).join("\n"));
         }
         Order::Renew(identity) => renew(node, identity).await?,
@@ -124,12 +124,17 @@ pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option
             drop(give(ClusterOrder::DropRecovery { key: key.0.into() }).await?)
         }
         Order::DeclineRecovery => drop(give(ClusterOrder::DeclineRecovery).await?),
-        Order::Enroll => give_all(ClusterOrder::Enroll { provider: PROVIDER.to_owned() }).await?,
-        Order::Unenroll(key) => {
-            give_all(ClusterOrder::Unenroll { provider: PROVIDER.to_owned(), key: key.0.into() })
-                .await?
+        Order::Enroll => {
+            return give_all(ClusterOrder::Enroll { provider: PROVIDER.to_owned() }).await;
         }
-        Order::Check => give_all(ClusterOrder::Check).await?,
+        Order::Unenroll(key) => {
+            return give_all(ClusterOrder::Unenroll {
+                provider: PROVIDER.to_owned(),
+                key: key.0.into(),
+            })
+            .await;
+        }
+        Order::Check => return give_all(ClusterOrder::Check).await,
         Order::Invite(id) => {
             let Success::Invited(invitation) =
                 give(ClusterOrder::Invite { id: id.to_string() }).await?
@@ -182,6 +187,20 @@ pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option
         }
     }
     text(String::new())
+}
+
+/// Returns what an order for Vault has done on each node, and what it leaves to the operator.
+fn for_vault(report: &Report) -> Result<String> {
+    let results = report.nodes.iter().filter_map(|node| match node.result.as_ref()? {
+        Ok(done) => Some(format!("node {}: {}", node.id, done.escape_debug())),
+        Err(why) => Some(format!("node {} has failed: {}", node.id, why.escape_debug())),
+    });
+    let advice = report.advice.iter().map(|it| format!("next: {}", it.text));
+    let lines = Vec::from_iter(results.chain(advice)).join("\n");
+    match &report.outcome {
+        Ok(_) => Ok(lines),
+        Err(failure) => Err(format!("{failure}\n{lines}").into()),
+    }
 }
 
 /// Replaces this node's TLS key, and waits until the cluster has revoked the old certificate.

@@ -29,7 +29,8 @@ pub(crate) async fn run(
     tokio::spawn(accept(bind(http).await?, share(1), move |tcp, _| probe(probed.clone(), tcp)));
     let key = if reads_key {
         log::line(format!("node {id} waits for the unlock key on its standard input"));
-        Some(Way::read_saved(block_in_place(files::read_stdin)?.expose())?)
+        let key = Way::read_saved(block_in_place(files::read_stdin)?.expose());
+        Some(key.map_err(|error| format!("the standard input has no key: {error}"))?)
     } else {
         None
     };

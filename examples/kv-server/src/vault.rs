@@ -7,6 +7,9 @@ use nodeseal::NodeDir;
 
 /// The provider's name in the key file.
 pub(crate) const PROVIDER: &str = "vault";
+/// What to do with a node that has no slot for Vault.
+pub(crate) const ENROLL: &str =
+    "start the node with --with-key, and once it is a member, run `kv-server enroll`";
 
 /// The options of `create` and `run`.
 #[cfg(feature = "vault")]

@@ -92,6 +92,24 @@ fn nodes_restart_without_a_key_until_they_are_unenrolled_also_after_a_leak() {
 }
 
 #[test]
+fn a_node_that_vault_has_refused_at_its_creation_starts_with_the_key_and_is_enrolled() {
+    let mut cluster = Cluster::of(1);
+    cluster.kill(1);
+    std::fs::remove_dir_all(cluster.path("machines/1")).unwrap();
+    let options = mock(&cluster);
+    cluster.write("secret-id", b"another");
+    let invitation = cluster.run_with(&format!("found {} key.0", cluster.front(1)), b"").stdout;
+    cluster.assert_fails(&format!("create machines/1{options}"), &invitation, "--with-key");
+    cluster.write("secret-id", b"s");
+    cluster.options = format!("{options} --with-key");
+    cluster.start(1);
+    until(|| cluster.repeat("duties").contains("`enroll`"));
+    cluster.repeat("enroll");
+    cluster.options = options;
+    reboot(&mut cluster);
+}
+
+#[test]
 fn a_restored_node_restarts_without_a_key() {
     let mut cluster = Cluster::of(1);
     cluster.repeat("backup machines/backup");
