@@ -108,7 +108,7 @@ impl Next {
     pub(super) fn give_back(&self) -> bool {
         let mut shared = self.place.shared();
         match core::mem::replace(&mut shared.state, Readiness::Refused) {
-            Readiness::Ready(_) => {}
+            Readiness::Ready(prepared) => empty(&*prepared.file),
             // A refused file may have filled the disk until a moment ago, or may still be on its way out.
             Readiness::Wanted | Readiness::Refused => {
                 while shared.busy {
@@ -223,6 +223,7 @@ impl Handoff {
             (Ok(prepared), Readiness::Wanted) => shared.state = Readiness::Ready(prepared),
             // The append that needs the file will hit the same error and report it.
             (Err(_), Readiness::Wanted) => shared.state = Readiness::Refused,
+            (Ok(unwanted), _) => empty(&*unwanted.file),
             _ => {}
         }
         self.changed.notify_all();
@@ -242,17 +243,28 @@ impl Handoff {
         let (fs, temp) = (&*self.fs, &self.temp);
         fs::remove_if_there(fs, temp)?;
         let file: Arc<dyn File> = names::create(fs, temp)?.into();
-        let mut allocated = 0;
+        let allocated = self.grow(&*file, wanted).inspect_err(|_| empty(&*file))?;
+        Ok(Prepared { file, temp: temp.clone(), allocated })
+    }
+
+    fn grow(&self, file: &dyn File, wanted: impl Fn() -> Option<u64>) -> Result<u64> {
+        let (temp, mut allocated) = (&self.temp, 0);
         loop {
             let size = wanted().ok_or(Misuse::State("the prepared segment is no longer needed"))?;
             if allocated >= size {
-                return Ok(Prepared { file, temp: temp.clone(), allocated });
+                return Ok(allocated);
             }
             allocated = size.min(allocated + PIECE);
             file.at(temp).allocate(allocated)?;
             file.at(temp).sync()?;
         }
     }
+}
+
+/// Frees a file's space before its removal. That alone frees nothing while a child process, which another thread is just
+/// starting, has the file open too.
+fn empty(file: &dyn File) {
+    let _ = file.set_len(0);
 }
 
 impl Drop for Next {

@@ -95,3 +95,23 @@ fn a_full_disk_refuses_appends_and_nothing_else_with_the_next_segment_prepared()
 fn a_full_disk_refuses_appends_and_nothing_else_with_the_usual_segments() {
     try_with(|| Options::new("raft"));
 }
+
+/// A child process has all of its parent's descriptors until it runs its program.
+#[test]
+#[ignore = "needs root"]
+fn the_prepared_segment_gives_its_space_back_while_a_child_has_it_open() {
+    let disk = Tmpfs::with_size(28);
+    let node = Node::on(disk.path());
+    let (_keyring, store) = node.create(Options::new("raft"));
+    let inherited = loop {
+        append(&store).unwrap();
+        if let Ok(file) = std::fs::File::open(node.raft.join("store.next.tmp")) {
+            break file;
+        }
+    };
+    let last = fill(&store);
+    drop(inherited);
+    let free = disk.free();
+    assert!(free < 64 << 10, "{free} bytes are free when an append does not fit");
+    holds(&store, 1, last);
+}
