@@ -11,9 +11,15 @@ mod crypto {
     mod stack;
     pub(crate) mod testing;
     mod verdict;
+    #[cfg(not(nodeseal_kernel = "rustcrypto"))]
+    mod xchacha {
+        mod aead;
+        mod own;
+    }
     #[cfg(nodeseal_kernel = "rustcrypto")]
     pub(crate) use rustcrypto as kernel;
 }
+mod length;
 
 use crypto::kernel::{Kernel, Message};
 use crypto::testing::pattern;

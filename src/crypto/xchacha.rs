@@ -5,6 +5,7 @@
 //! These functions are for what is sealed per value or payload, where the `chacha20poly1305` crate's fixed cost would
 //! dominate. Everything else belongs in [`cold`], which makes the same bytes with that crate.
 
+mod aead;
 pub(crate) mod cold;
 mod crates;
 #[cfg(not(nodeseal_kernel = "rustcrypto"))]
@@ -13,11 +14,12 @@ mod own;
 #[cfg(any(test, feature = "cluster"))]
 use zeroize::Zeroize;
 
+use self::aead::{Aead, Key, NONCE_LEN, Nonce, Tag};
 #[cfg(nodeseal_kernel = "rustcrypto")]
 use self::crates as hot;
 #[cfg(not(nodeseal_kernel = "rustcrypto"))]
 use self::own as hot;
-use super::stack::{SHALLOW, wiped};
+use super::stack::{SHALLOW, wiped, wiped_to};
 #[cfg(test)]
 use super::testing::derived::{Use, note};
 #[cfg(any(test, feature = "cluster"))]
@@ -29,22 +31,8 @@ use crate::secret::{KEY_LEN, SecretBytes};
 
 /// The longest message: the block counter has 32 bits, and its first value is the authenticator's.
 const LIMIT: u64 = (1 << 38) - 65;
-const NONCE_LEN: usize = 24;
 /// The number of bytes that sealing adds to a plaintext.
 pub(crate) const OVERHEAD: usize = NONCE_LEN + TAG_LEN;
-
-type Key = [u8; KEY_LEN];
-type Nonce = [u8; NONCE_LEN];
-type Tag = [u8; TAG_LEN];
-
-/// An implementation of the cipher. It wipes nothing: the caller overwrites the stack.
-trait Aead {
-    /// Encrypts `body` in place and returns its tag, unless it is too long.
-    fn encrypt(key: &Key, nonce: &Nonce, aad: &[u8], body: &mut [u8]) -> Option<Tag>;
-
-    /// Decrypts `body` in place and returns `true` if it is authentic, and otherwise leaves it unchanged.
-    fn decrypt(key: &Key, nonce: &Nonce, aad: &[u8], tag: &Tag, body: &mut [u8]) -> bool;
-}
 
 /// Seals `message[OVERHEAD..]` in place and puts nonce and tag before it.
 #[cfg_attr(not(feature = "cluster"), allow(dead_code, reason = "payloads are sealed in place"))]
@@ -60,7 +48,9 @@ fn seal_with<A: Aead>(
 ) -> Result<()> {
     #[cfg(test)]
     note(key, Use::XChaCha20(nonce));
-    seal_by(nonce, message, |body| wiped::<SHALLOW, _>(|| A::encrypt(key, &nonce, aad, body)))
+    seal_by(nonce, message, |body| {
+        wiped_to(A::depth(body.len()), || A::encrypt(key, &nonce, aad, body))
+    })
 }
 
 /// Passes the body of `message` to `encrypt`, and puts `nonce` and the tag before it.
@@ -201,8 +191,8 @@ fn open_copy<A: Aead>(key: &Key, aad: &[u8], message: &[u8]) -> Result<SecretByt
 /// Decrypts `body` in place if it is authentic.
 fn decrypt<A: Aead>(key: &Key, aad: &[u8], head: &[u8; OVERHEAD], body: &mut [u8]) -> Result<()> {
     let (nonce, tag) = parts(head);
-    let opened =
-        length(body) <= LIMIT && wiped::<SHALLOW, _>(|| A::decrypt(key, &nonce, aad, &tag, body));
+    let opened = length(body) <= LIMIT
+        && wiped_to(A::depth(body.len()), || A::decrypt(key, &nonce, aad, &tag, body));
     if opened { Ok(()) } else { Err(Error::Unauthentic) }
 }
 

@@ -71,9 +71,7 @@ impl Report {
             let lengths: &[usize] = match work.name {
                 // It seals first.
                 "open" => &LENGTHS,
-                // The length from which its Poly1305 takes vectors.
-                "XChaCha20-Poly1305" if kernel == "avx512f" => &[100, 300, 1100, 16_400],
-                "XChaCha20-Poly1305" => &[100, 300, 1100, 2500],
+                "XChaCha20-Poly1305" => &[20, 100, 300, 400, 700, 1100, 2500],
                 "batch of 16" => &[640, 6400],
                 "batch of 5" | "batch of 3" => &[300, 1500],
                 "batch of mixed lengths" => &[2500],
@@ -89,7 +87,7 @@ impl Report {
                 assert!(hazmat::secretbox_open(&key, &[1; 24], &tag, &mut text).is_err())
             });
         });
-        assert!(self.has_failed || self.calls == LENGTHS.len() + 12, "an operation was renamed");
+        assert!(self.has_failed || self.calls == LENGTHS.len() + 15, "an operation was renamed");
         self.print(&format!("{kernel}: boxes, batches and XChaCha20-Poly1305"));
     }
 

@@ -264,10 +264,12 @@ fn sealed(seeds: &mut Seeds) {
             Shape::seed(kind, kernel, count, lengths),
         );
     }
-    // Each kind of pass of ChaCha20's lanes, on the processor's first kernel, and on AVX2 where that comes later.
+    // Each kind of pass of ChaCha20, on the processor's first kernel, and on AVX2 where that comes later.
     for kernel in [0, 1, 3] {
         let seed = Shape::seed(Kind::Values, kernel, 4, &[300, 1100, 2500, 5400]);
         seeds.add("seal_open", format!("lanes-{kernel}"), seed);
+        let seed = Shape::seed(Kind::Values, kernel, 4, &[20, 100, 400, 700]);
+        seeds.add("seal_open", format!("rows-{kernel}"), seed);
     }
 }
 

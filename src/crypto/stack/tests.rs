@@ -4,6 +4,7 @@
 use std::collections::HashSet;
 use std::hint::black_box;
 
+pub(crate) use self::depth::used_by;
 use self::depth::{DEPTH, GAP, PART, RETURN, left_below, message, stack_after};
 use super::*;
 use crate::crypto::kernel::{Kernel, force};

@@ -6,7 +6,7 @@ use chacha20::XChaCha20;
 use chacha20::cipher::{KeyIvInit, StreamCipher, StreamCipherSeek};
 use chacha20poly1305::{AeadInOut, KeyInit, XChaCha20Poly1305};
 
-use super::{Aead, Key, Nonce, Tag};
+use super::aead::{Aead, Key, Nonce, Tag};
 use crate::crypto::verdict;
 
 pub(super) struct Cipher;

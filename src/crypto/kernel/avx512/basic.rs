@@ -125,12 +125,6 @@ pub(in crate::crypto::kernel) fn many(
     many::run(lanes, way, key, messages);
 }
 
-/// Runs `call` with the processor's features.
-#[target_feature(enable = "avx512f,avx512bw,avx512vl")]
-pub(in crate::crypto::kernel) fn run(call: impl FnOnce()) {
-    call();
-}
-
 /// Returns the tag of `data` under a one-time key.
 #[cfg(any(test, nodeseal_fuzzing))]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]

@@ -28,11 +28,24 @@ pub(super) fn left_below(call: impl FnOnce() + Send) -> usize {
     left_in(&stack_after(DEPTH, paint::<{ DEPTH + GAP }>, call))
 }
 
-fn left_in(stack: &[u8]) -> usize {
+/// Returns how much stack `call` takes, in bytes. The frame that calls it is included.
+pub(crate) fn used_by(call: impl FnOnce() + Send) -> usize {
+    DEPTH - GAP - untouched(&stack_after(DEPTH, paint::<{ DEPTH + GAP }>, call))
+}
+
+/// Returns the number of bytes at the bottom of `stack` that still have their paint.
+fn untouched(stack: &[u8]) -> usize {
     let skipped = PART * stack.chunks(PART).position(|part| part != [PAINT; PART]).unwrap();
-    let touched = skipped + stack[skipped..].iter().position(|byte| *byte != PAINT).unwrap();
-    assert!(touched >= GAP, "the call may have gone deeper than the search");
-    stack[touched..].windows(512).position(|bytes| bytes.iter().all(|byte| *byte == 0)).unwrap()
+    let len = skipped + stack[skipped..].iter().position(|byte| *byte != PAINT).unwrap();
+    assert!(len >= GAP, "the call may have gone deeper than the search");
+    len
+}
+
+fn left_in(stack: &[u8]) -> usize {
+    stack[untouched(stack)..]
+        .windows(512)
+        .position(|bytes| bytes.iter().all(|byte| *byte == 0))
+        .unwrap()
 }
 
 /// Returns `depth` bytes of the dead stack after `call`, which `prepare` filled before.
@@ -95,6 +108,7 @@ fn what_goes_deeper_than_it_is_wiped_is_seen() {
     }
     assert!(left_below(|| wiped::<1024, _>(|| deeper(use_some))) > RETURN);
     assert!(left_below(|| wiped::<1024, _>(use_some)) <= RETURN);
+    assert!((GAP..2 * GAP).contains(&used_by(|| deeper(use_some))));
 }
 
 /// On every kernel, at all lengths where it takes another way, and beyond the longest class.
