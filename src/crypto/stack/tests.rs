@@ -4,6 +4,7 @@
 use std::collections::HashSet;
 use std::hint::black_box;
 
+#[cfg(not(nodeseal_kernel = "rustcrypto"))]
 pub(crate) use self::depth::used_by;
 use self::depth::{DEPTH, GAP, PART, RETURN, left_below, message, stack_after};
 use super::*;
@@ -135,7 +136,7 @@ fn xchacha_leaves_nothing() {
 }
 
 /// A length for each way of XChaCha20-Poly1305.
-const XCHACHA_LENGTHS: [usize; 6] = [100, 400, 700, 1100, 3000, 20_000];
+const XCHACHA_LENGTHS: [usize; 8] = [100, 200, 360, 400, 700, 1100, 3000, 20_000];
 
 #[test]
 fn xchacha_leaves_nothing_of_its_stream() {
