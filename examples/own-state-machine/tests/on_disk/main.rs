@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use nodeseal::cluster::KeyIntent;
 use nodeseal::keyring::Way;
 use nodeseal::{Identity, NodeDir, Protector, UnlockKey};
-use nodeseal_openraft10::{Json, Network, Transport, WithKeys, config, unlock};
+use nodeseal_openraft10::{Application, Json, Network, Transport, WithKeys, config, unlock};
 use openraft::BasicNode;
 use serde_json::json;
 
@@ -124,6 +124,22 @@ async fn a_node_does_not_start_on_another_nodes_database() {
         .unwrap();
     let keyring = unlock(&dirs[1], Some(Way::key(key))).await.unwrap();
     assert!(Table::open(&copy.path().join("rows.redb"), keyring.row_keys(None)).is_err());
+}
+
+#[test]
+fn snapshots_of_json_lines_still_load() {
+    let root = tempfile::tempdir().unwrap();
+    let dir = NodeDir::new(root.path(), Identity::new("prod", "m1").unwrap(), drop);
+    let store = dir.create(Protector::unlock_key(&UnlockKey::generate().unwrap()), &[]).unwrap();
+    store.keyring().manage_rows();
+    let keys = store.keyring().row_keys(None);
+    let mut table = Table::open(&root.path().join("rows.redb"), keys).unwrap();
+    let lines = "{\"key\":\"a\",\"value\":[1]}\n{\"key\":\"b\",\"value\":\"x\"}\n";
+    table.load(&mut lines.as_bytes(), 7).unwrap();
+    assert_eq!(["a", "b"].map(|key| table.get(key).unwrap()), [Some(json!([1])), Some(json!("x"))]);
+    // An empty table was saved as nothing.
+    table.load(&mut io::empty(), 8).unwrap();
+    assert_eq!((table.get("a").unwrap(), table.applied().unwrap()), (None, Some(8)));
 }
 
 #[tokio::test(flavor = "multi_thread")]

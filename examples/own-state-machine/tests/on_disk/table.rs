@@ -1,6 +1,6 @@
 //! The state machine with its rows in redb, under the node's row keys.
 
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::sync::Arc;
 
 use nodeseal::Error;
@@ -9,7 +9,7 @@ use nodeseal_openraft10::{Application, ClusterCommand};
 use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition};
 use serde_json::Value;
 
-use crate::rows::Command;
+use crate::rows::{Command, Put};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
@@ -61,6 +61,18 @@ impl Table {
         change.open_table(LAST)?.insert((), last)?;
         Ok(change.commit()?)
     }
+
+    /// Loads a snapshot of this program on nodeseal 0.2, which has a line of JSON for each row. Backups may hold one.
+    fn load_lines(&self, from: &mut dyn Read, last: u64) -> Result<()> {
+        self.write(true, last, |rows| {
+            for line in BufReader::new(from).lines() {
+                let Put { key, value } = serde_json::from_str(&line?)?;
+                let sealed = self.keys.seal("rows", &key, &serde_json::to_vec(&value)?)?;
+                rows.insert(&*key, &*sealed)?;
+            }
+            Ok(())
+        })
+    }
 }
 
 impl Application for Table {
@@ -105,6 +117,13 @@ impl Application for Table {
     }
 
     fn load(&mut self, from: &mut dyn Read, last: u64) -> io::Result<()> {
+        let mut first = Vec::new();
+        from.take(1).read_to_end(&mut first)?;
+        let from = &mut first.chain(from);
+        // `save_rows` begins with this byte, and no text does.
+        if first != [0xff] {
+            return self.load_lines(from, last).map_err(io::Error::other);
+        }
         let loaded = self.write(true, last, |rows| {
             self.keys.load_rows(from, |_table, key, sealed| {
                 rows.insert(str::from_utf8(key)?, sealed)?;
