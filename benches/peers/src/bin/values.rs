@@ -1,5 +1,6 @@
 //! `DataKeys` values, one at a time and in batches, beside dryoc, `chacha20poly1305` and two of ring's ciphers.
-//! Then cells, a state machine's rows and streams, beside dryoc's values.
+//! Then cells, a state machine's rows and streams, beside dryoc's values, and values from many positions of the stack.
+//! An argument names the kernel, such as `avx2`.
 //!
 //! Every side builds its AAD, draws its nonces from the system and allocates its output. No peer wipes that output.
 
@@ -12,7 +13,7 @@ use dryoc::classic::crypto_aead_xchacha20poly1305_ietf as dryocs;
 use nodeseal::fs::SimFs;
 use nodeseal::keyring::Location;
 use nodeseal::seal::SealedCell;
-use nodeseal::{DataKeys, Identity, Keyring, Protector, UnlockKey};
+use nodeseal::{DataKeys, Identity, Keyring, Protector, UnlockKey, hazmat};
 use ring::aead::{AES_256_GCM, Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 
 const TABLE: &str = "secrets";
@@ -85,23 +86,28 @@ fn turn<T>(call: impl Fn() -> T) -> impl Fn() {
     move || drop(black_box([(); BATCH].map(|()| call())))
 }
 
+/// Returns the time for one value of a turn, in µs.
+fn time(turn: &dyn Fn()) -> f64 {
+    // Wakes the vector units, and fills the caches.
+    turn();
+    let begun = Instant::now();
+    turn();
+    begun.elapsed().as_secs_f64() * 1e6 / BATCH as f64
+}
+
+fn median(figures: impl Iterator<Item = f64>) -> f64 {
+    let mut all = Vec::from_iter(figures);
+    let middle = all.len() / 2;
+    *all.select_nth_unstable_by(middle, f64::total_cmp).1
+}
+
 /// Prints the first side's median time for a value, and the median ratio of each other side's time to it.
 fn compare(path: &str, size: usize, sides: &[&dyn Fn()]) {
-    let time = |side: &&dyn Fn()| {
-        // Wakes the vector units, and fills the caches.
-        side();
-        let begun = Instant::now();
-        side();
-        begun.elapsed().as_secs_f64() * 1e6 / BATCH as f64
-    };
-    let rounds: Vec<Vec<_>> = (0..ROUNDS).map(|_| sides.iter().map(time).collect()).collect();
-    let median = |figure: &dyn Fn(&Vec<f64>) -> f64| {
-        let mut all: Vec<_> = rounds.iter().map(figure).collect();
-        *all.select_nth_unstable_by(ROUNDS / 2, f64::total_cmp).1
-    };
-    print!("| {path} | {size} | {:.2} |", median(&|times| times[0]));
+    let round = |_| sides.iter().map(|side| time(side)).collect();
+    let rounds: Vec<Vec<_>> = (0..ROUNDS).map(round).collect();
+    print!("| {path} | {size} | {:.2} |", median(rounds.iter().map(|times| times[0])));
     for side in 1..sides.len() {
-        print!(" {:.2}× |", median(&|times| times[side] / times[0]));
+        print!(" {:.2}× |", median(rounds.iter().map(|times| times[side] / times[0])));
     }
     println!();
 }
@@ -200,10 +206,36 @@ fn others(keys: &DataKeys) -> nodeseal::Result<()> {
     Ok(())
 }
 
-fn main() -> nodeseal::Result<()> {
+/// Runs `call` below so many small frames.
+#[inline(never)]
+fn below(frames: usize, call: &dyn Fn() -> f64) -> f64 {
+    if frames == 0 { call() } else { black_box(below(frames - 1, call)) }
+}
+
+/// Prints the time to open a value from the slowest of the stack's positions in a page, as a share of their median.
+fn positions(keys: &DataKeys) {
+    println!("\n| bytes | slowest position |\n|---|---|");
+    for size in &SIZES[..4] {
+        let sealed = keys.seal(TABLE, ROW, &vec![7; *size]).expect("sealed");
+        let open = turn(|| keys.open(TABLE, black_box(ROW), &sealed).expect("opened"));
+        let round = |_| (0..256).map(|frames| below(frames, &|| time(&open))).collect();
+        let rounds: Vec<Vec<_>> = (0..41).map(round).collect();
+        let times = (0..256).map(|at| median(rounds.iter().map(|round| round[at])));
+        println!("| {size} | {:.2}× |", times.clone().fold(0.0, f64::max) / median(times));
+    }
+}
+
+fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let name = std::env::args().nth(1).unwrap_or_else(|| hazmat::kernel().into());
+    Ok(hazmat::on_kernel(&name, run).ok_or("this processor has no such kernel")??)
+}
+
+fn run() -> nodeseal::Result<()> {
     let key = UnlockKey::generate()?;
     let keys = DataKeys::unlock(&DataKeys::create("prod", &[TABLE, STREAM], &key)?, "prod", &key)?;
-    println!("{}: {}\n", nodeseal::hazmat::kernel(), nodeseal::hazmat::kernel_reason());
+    println!("{}: {}\n", hazmat::kernel(), hazmat::kernel_reason());
     values(&keys);
-    others(&keys)
+    others(&keys)?;
+    positions(&keys);
+    Ok(())
 }
