@@ -122,10 +122,10 @@ fn assignments_and_tenants_do_not_pass_through_our_own_cipher() {
     assert_eq!((resealer.replaced, own::STREAMS.get()), (1, 0));
 }
 
-/// Every length up to two of the widest passes and a block, and two long ones.
+/// Every length up to two of the widest passes and a block, those around 16 KiB, and two longer ones.
 #[test]
 fn every_kernel_agrees_with_the_chacha20poly1305_crate() {
-    for len in (0..=4160).chain([65_536, 70_001]) {
+    for len in (0..=4160).chain(16_367..=16_417).chain([65_536, 70_001]) {
         for kernel in Kernel::available() {
             let aad = [0, 1, 15, 16, 17, 48, 1100][len % 7];
             force::on(kernel, || agrees(&pattern(aad), &pattern(len)));
