@@ -247,7 +247,8 @@ fn create<C: Types, A: Application<Command = C::D>>(
 }
 
 fn not_created(error: CreateError) -> Box<dyn Error> {
-    let advice = "if the directory is left from a command that has not finished, remove it, and repeat the command";
+    let advice = "if a node has ever run in the directory, keep it, and choose another; if it is only left \
+                  from a command that has not finished, remove it, and repeat the command";
     match error {
         CreateError::Failed(error) => format!("{error}; {advice}").into(),
         error => error.into(),
