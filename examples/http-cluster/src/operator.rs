@@ -46,7 +46,7 @@ async fn answer(mut stream: UnixStream, manager: Manager) -> io::Result<()> {
 pub async fn send(node: &Path, order: &[u8]) -> io::Result<SecretBytes> {
     let mut stream = UnixStream::connect(node.join(SOCKET)).await.map_err(|error| {
         io::Error::other(format!(
-            "no node of yours runs in the directory {node:?}, so check --dir: {error}"
+            "no node of yours runs in {node:?}, so start it, or name a running one with --dir: {error}"
         ))
     })?;
     stream.write_all(order).await?;
