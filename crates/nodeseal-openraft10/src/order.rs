@@ -139,7 +139,7 @@ pub enum Order {
         /// The backup's file.
         path: PathBuf,
     },
-    /// Goes on after a loss of entries. Repeat the revocations among them first.
+    /// Lets workers accept a cluster that has lost entries. Give it when a pending action asks for it.
     NextIncarnation,
 }
 
