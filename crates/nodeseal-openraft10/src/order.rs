@@ -139,7 +139,8 @@ pub enum Order {
         /// The backup's file.
         path: PathBuf,
     },
-    /// Lets workers accept a cluster that has lost entries. Give it when a pending action asks for it.
+    /// Lets workers accept a cluster that has lost entries, when a pending action asks for it. First repeat the
+    /// revocations among those entries.
     NextIncarnation,
 }
 
