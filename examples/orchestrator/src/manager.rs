@@ -405,6 +405,8 @@ impl Daemon {
             heartbeat_interval: 100,
             election_timeout_min: 400,
             election_timeout_max: 800,
+            // A restarted manager waits this long for the leader's next attempt to reach it.
+            backoff: Some("100ms".to_owned()),
             max_payload_entries: 64,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(1000),
             // The log still has the ciphertext of secrets that were removed.
