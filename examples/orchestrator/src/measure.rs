@@ -18,6 +18,9 @@ const SECRETS: u32 = 20_000;
 const KEYS: usize = 9;
 /// The number of secrets that are created at once.
 const AT_ONCE: u32 = 200;
+/// The time that a restarted manager gets to give the others new shares. After three starts without new shares, they
+/// would wait for an operator.
+const NEW_SHARES: Duration = Duration::from_millis(500);
 
 pub(crate) async fn run() -> Result<()> {
     let base = tempfile::tempdir()?;
@@ -82,10 +85,11 @@ async fn restarts(cluster: &mut Local) -> Result<()> {
     let mut took = Vec::new();
     for manager in others.take(1) {
         for _ in 0..TIMES {
+            sleep(NEW_SHARES).await;
             manager.kill();
             let begun = Instant::now();
             manager.start().await?;
-            until("it answers", async || Ok(manager.ask(Call::Secrets).await.is_ok())).await?;
+            until("it answers", async || manager.ask(Call::Secrets).await.map(|_| true)).await?;
             took.push(begun.elapsed());
         }
     }
