@@ -1,7 +1,7 @@
 //! Requests to `Manager::answer`, each after its length in one byte.
 //!
 //! openraft is shut down first, because it trusts its peers, and asserts that they keep to raft. All else runs: the parsers, the
-//! stamps, the errands, the parts, the tickets, and a snapshot's way to the disk. The input is also read as an invitation.
+//! stamps, the peer requests, the parts, the tickets, and a snapshot's way to the disk. The input is also read as an invitation.
 #![no_main]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,11 +26,11 @@ openraft::declare_raft_types!(
 const FAILED: u8 = 0;
 const TICKET: u8 = 3;
 const FORWARD: u8 = 7;
-const ERRAND: u8 = 13;
+const PEER: u8 = 13;
 /// The first reply that needs no running openraft, after the tickets.
 const PROBED: u8 = 10;
 /// The node's record: node 2 of the cluster `c1`.
-const SEAT: &[u8] = b"\x01\x01\x012\x01\x02c1\0\0";
+const RECORD: &[u8] = b"\x01\x01\x012\x01\x02c1\0\0";
 
 struct Nowhere;
 
@@ -64,7 +64,7 @@ fn store() -> nodeseal::Result<Store> {
         Keyring::create(at("/keys"), &Identity::new("prod", "m2")?, Protector::none(), &[])?;
     let options = Options::new("raft").segment_size(4096).prepare_ahead(false);
     let (store, mut change) = (Store::create(at("/raft"), &keyring, options)?, Change::new());
-    change.put_meta("raft-seat", SEAT);
+    change.put_meta("raft-seat", RECORD);
     store.apply(change).map(|()| store)
 }
 
@@ -103,7 +103,7 @@ async fn run(mut data: &[u8]) {
         let call = call_in(&request);
         match call.map(|at| (at, &request[at..])) {
             Some((at, [FORWARD, ..])) => drop(request.splice(at + 1..at + 1, ticket.clone())),
-            Some((at, [ERRAND, 1, ..])) => drop(request.splice(at + 2..at + 2, ticket.clone())),
+            Some((at, [PEER, 1, ..])) => drop(request.splice(at + 2..at + 2, ticket.clone())),
             _ => {}
         }
         let reply = manager.answer(&request).await;

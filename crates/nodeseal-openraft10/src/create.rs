@@ -6,7 +6,7 @@ use nodeseal::cluster::Cluster;
 use nodeseal::keyring::WayError;
 use nodeseal::{Error, LockRecord, Misuse, NodeDir, Protector, Store, UnlockKey};
 use nodeseal_raft::address;
-use nodeseal_raft::seat::Seat;
+use nodeseal_raft::node_record::NodeRecord;
 
 use crate::{Invitation, Types};
 
@@ -45,9 +45,9 @@ pub fn found<C: Types>(
         return Err(Error::from(Misuse::OutOfBounds(why)).into());
     }
     let founds = Some(address::encode(id, node).map_err(Error::Stream)?);
-    let seat =
-        Seat { id: Some(text), clusters: vec![Cluster::new_id()?], founds, has_begun: false };
-    create(dir, Protector::unlock_key(key), attachments, &seat)
+    let record =
+        NodeRecord { id: Some(text), clusters: vec![Cluster::new_id()?], founds, has_begun: false };
+    create(dir, Protector::unlock_key(key), attachments, &record)
 }
 
 /// Creates a node that only the inviting cluster can add, and enrolls its providers. Start it under the
@@ -72,17 +72,22 @@ pub fn join(
 ) -> Result<Store, CreateError> {
     let Invitation { id, clusters, lock_record } = invitation;
     let protector = Protector::lock_record(&LockRecord::decode(lock_record.expose())?);
-    create(dir, protector, attachments, &Seat { id: Some(id), clusters, ..Seat::default() })
+    create(
+        dir,
+        protector,
+        attachments,
+        &NodeRecord { id: Some(id), clusters, ..NodeRecord::default() },
+    )
 }
 
 fn create(
     dir: &NodeDir,
     protector: Protector,
     attachments: &[(&str, &[u8])],
-    seat: &Seat,
+    record: &NodeRecord,
 ) -> Result<Store, CreateError> {
     let store = dir.create(protector, attachments)?;
-    seat.save(&store)?;
+    record.save(&store)?;
     enroll_all(dir, &store)?;
     Ok(store)
 }

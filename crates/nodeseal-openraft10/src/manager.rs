@@ -22,8 +22,6 @@ use crate::{Snapshots, StateMachine};
 
 #[cfg(feature = "network")]
 mod ask;
-#[cfg(feature = "network")]
-mod desk;
 mod engine;
 #[cfg(feature = "network")]
 mod members;
@@ -34,6 +32,8 @@ mod operate;
 mod providers;
 #[cfg(feature = "network")]
 mod remove;
+#[cfg(feature = "network")]
+mod serve;
 #[cfg(feature = "network")]
 mod submit;
 #[cfg(feature = "network")]
@@ -80,7 +80,7 @@ pub use {remove::Removal, submit::SubmitError};
 pub struct Manager<C: RaftTypeConfig, F, S: RaftStateMachine<C> = StateMachine<C>> {
     shared: Shared<Openraft<C, F, S>>,
     #[cfg(feature = "network")]
-    pub(crate) errands: crate::errand::Errands<C>,
+    pub(crate) peers: crate::peer::Peers<C>,
 }
 
 impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
@@ -94,7 +94,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     {
         let manager = Self::bare(raft, replica, network);
         #[cfg(feature = "network")]
-        let manager = manager.with_desk();
+        let manager = manager.with_handler();
         manager
     }
 
@@ -103,7 +103,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         Self {
             shared: Shared::new(Openraft { raft, network }, replica),
             #[cfg(feature = "network")]
-            errands: Default::default(),
+            peers: Default::default(),
         }
     }
 
@@ -113,8 +113,8 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     }
 
     #[cfg(feature = "network")]
-    pub(crate) const fn standing(&self) -> &nodeseal_raft::standing::Standing {
-        self.shared.replica().standing()
+    pub(crate) const fn node_view(&self) -> &nodeseal_raft::node_view::NodeView {
+        self.shared.replica().node_view()
     }
 
     /// Sets how long a call waits for the outcome of a command. See [`Shared::with_deadline`].
@@ -291,7 +291,7 @@ impl<C: RaftTypeConfig, F: Clone, S: RaftStateMachine<C>> Clone for Manager<C, F
         Self {
             shared: self.shared.clone(),
             #[cfg(feature = "network")]
-            errands: self.errands.clone(),
+            peers: self.peers.clone(),
         }
     }
 }

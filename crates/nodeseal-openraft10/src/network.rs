@@ -3,10 +3,10 @@
 mod admit;
 mod answer;
 mod calls;
-mod courier;
 mod inbox;
 mod link;
 mod message;
+mod pool;
 mod running;
 mod server;
 mod snapshot;
@@ -24,14 +24,14 @@ use openraft::network::RaftNetworkFactory;
 
 pub(crate) use answer::answer;
 use calls::Client;
-use courier::Pool;
 pub(crate) use inbox::Inbox;
 use link::Link;
 pub use message::MAX_REQUEST;
+use pool::Pool;
 pub(crate) use server::Server;
 pub use transport::Transport;
 
-use crate::errand::Courier;
+use crate::peer::PeerClient;
 use crate::{Forward, Types};
 
 /// openraft's network on your [`Transport`], for [`Manager::open_with`](crate::Manager::open_with) or [`Manager::open`](crate::Manager::open). The other
@@ -71,8 +71,8 @@ impl<T> Network<T> {
     where
         T: Transport<C>,
     {
-        let standing = self.context.as_ref().map(|it| it.standing().clone()).unwrap_or_default();
-        let link = Link::new(Arc::clone(&self.transport), (to, node), standing);
+        let node_view = self.context.as_ref().map(|it| it.node_view().clone()).unwrap_or_default();
+        let link = Link::new(Arc::clone(&self.transport), (to, node), node_view);
         Client { link, context: self.context.clone(), sends_log, snapshots: Default::default() }
     }
 }
@@ -100,8 +100,8 @@ impl<C: Types, T: Transport<C>> Forward<C> for Network<T> {
     }
 
     fn for_node(self, context: NetworkContext) -> Self {
-        let pool = Pool::<C, T>::new(Arc::clone(&self.transport), context.standing().clone());
-        context.bind(Box::new(Arc::new(pool) as Arc<dyn Courier<C>>));
+        let pool = Pool::<C, T>::new(Arc::clone(&self.transport), context.node_view().clone());
+        context.bind(Box::new(Arc::new(pool) as Arc<dyn PeerClient<C>>));
         Self { context: Some(context), ..self }
     }
 }

@@ -71,8 +71,8 @@ impl<C: Types> Rejoin<C> {
     ///
     /// Fails like [`LogStore::new`](crate::LogStore::new), and with `InvalidInput` if the store belongs to another raft id.
     pub fn new(id: C::NodeId, store: Store) -> io::Result<Self> {
-        let seat = nodeseal_raft::seat::Seat::of(&store)?;
-        seat.check(&id.to_string())?;
+        let record = nodeseal_raft::node_record::NodeRecord::of(&store)?;
+        record.check(&id.to_string())?;
         let (done, _) = C::watch_channel(store.accepted().is_empty());
         Ok(Self {
             id,
@@ -81,7 +81,7 @@ impl<C: Types> Rejoin<C> {
             #[cfg(feature = "network")]
             inbox: Default::default(),
             #[cfg(feature = "network")]
-            context: crate::NetworkContext::without_manager(seat),
+            context: crate::NetworkContext::without_manager(record),
         })
     }
 

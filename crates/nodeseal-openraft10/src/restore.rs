@@ -8,7 +8,7 @@ use nodeseal::store::VerifiedBackup;
 use nodeseal::{Error, Protector, Store, UnlockKey};
 use nodeseal_raft::format::{LeaderId, Membership};
 use nodeseal_raft::machine::Application;
-use nodeseal_raft::seat::Seat;
+use nodeseal_raft::node_record::NodeRecord;
 use openraft::vote::RaftLeaderId;
 
 use crate::{Types, convert};
@@ -48,9 +48,9 @@ pub fn restore<C: Types>(
     node: C::Node,
     state: &Cluster,
 ) -> Result<(), Error> {
-    let (seat, (leader, membership)) = (seat_of(&id), alone::<C>(id, node)?);
+    let (record, (leader, membership)) = (record_of(&id), alone::<C>(id, node)?);
     nodeseal_raft::machine::restore(store, leader, membership, state)?;
-    seat.save(store)
+    record.save(store)
 }
 
 /// Creates the node `id`, as the only member of a new cluster, from the backup of a [`WithKeys`](crate::WithKeys).
@@ -88,10 +88,10 @@ pub fn restore_with<C: Types, A: Application<Command = C::D>>(
     node: C::Node,
     create: impl FnOnce(Protector) -> io::Result<(Store, A)>,
 ) -> Result<(Store, A), Error> {
-    let (seat, (leader, membership)) = (seat_of(&id), alone::<C>(id, node)?);
+    let (record, (leader, membership)) = (record_of(&id), alone::<C>(id, node)?);
     let (store, application) =
         nodeseal_raft::machine::restore_with(backup, new_key, leader, membership, create)?;
-    seat.save(&store)?;
+    record.save(&store)?;
     Ok((store, application))
 }
 
@@ -125,8 +125,8 @@ pub fn state_in<C: Types>(
 }
 
 /// The restored state has the cluster's id.
-fn seat_of(id: &impl ToString) -> Seat {
-    Seat { id: Some(id.to_string()), ..Seat::default() }
+fn record_of(id: &impl ToString) -> NodeRecord {
+    NodeRecord { id: Some(id.to_string()), ..NodeRecord::default() }
 }
 
 /// The first leader and the members of a cluster.

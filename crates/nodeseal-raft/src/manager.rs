@@ -247,10 +247,10 @@ impl<E: Consensus> Manager<E> {
         let maintained = self.upkeep().await;
         // The payloads do not wait for another store that has to be shown to the rotation.
         let resealed = self.propose_due().await;
-        let standing = self.replica.standing().clone();
-        let seated = self.replica.on_store(move |_, store| standing.save(store)).await;
+        let node_view = self.replica.node_view().clone();
+        let saved = self.replica.on_store(move |_, store| node_view.save(store)).await;
         let compacted = self.compact(0).await;
-        maintained.and(seated)?;
+        maintained.and(saved)?;
         resealed.and_then(|unopened| compacted.map(|()| unopened))
     }
 
@@ -312,9 +312,9 @@ impl<E: Consensus> Manager<E> {
     }
 
     fn due_for_roster(&self, leads: bool) -> io::Result<Option<Request>> {
-        let standing = self.replica.standing();
-        Ok(match standing.due(self.replica.node(), leads)? {
-            None if leads && standing.id().is_some() => {
+        let node_view = self.replica.node_view();
+        Ok(match node_view.due(self.replica.node(), leads)? {
+            None if leads && node_view.id().is_some() => {
                 Members::of(&self.engine, &self.replica)?.unrecorded()
             }
             due => due,

@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use nodeseal::secret::SecretBytes;
 
 use crate::format::{Encoding, Entry, FormatError, SnapshotMeta, TypeCheck};
-use crate::seat::Seat;
-use crate::standing::Standing;
+use crate::node_record::NodeRecord;
+use crate::node_view::NodeView;
 use crate::threads::{Budget, Signals, Threads};
 use crate::{Data, NodeId};
 
@@ -54,7 +54,7 @@ pub struct NetworkContext {
     signals: Arc<Signals>,
     budget: Option<Arc<Budget>>,
     news: Arc<NetworkNews>,
-    standing: Standing,
+    node_view: NodeView,
 }
 
 /// These calls are public for the adapters.
@@ -63,7 +63,7 @@ impl NetworkContext {
     pub(crate) fn new(
         threads: &Threads,
         news: Arc<NetworkNews>,
-        standing: Standing,
+        node_view: NodeView,
     ) -> io::Result<Self> {
         Ok(Self {
             encoding: Encoding::of(threads.store())?,
@@ -71,28 +71,28 @@ impl NetworkContext {
             signals: Arc::clone(threads.signals()),
             budget: Some(Arc::clone(threads.budget())),
             news,
-            standing,
+            node_view,
         })
     }
 
     /// Returns the context of a node that only receives, and has no manager yet.
     #[must_use]
-    pub fn without_manager(seat: Seat) -> Self {
-        let ((signals, news), standing) = (Default::default(), Standing::new(Weak::new(), seat));
+    pub fn without_manager(record: NodeRecord) -> Self {
+        let ((signals, news), node_view) = (Default::default(), NodeView::new(Weak::new(), record));
         Self {
             encoding: Encoding::Postcard,
             check: TypeCheck::On,
             signals,
             budget: None,
             news,
-            standing,
+            node_view,
         }
     }
 
     /// Returns the node's place in its cluster.
     #[must_use]
-    pub const fn standing(&self) -> &Standing {
-        &self.standing
+    pub const fn node_view(&self) -> &NodeView {
+        &self.node_view
     }
 
     /// Records that the node runs on the adapter's own network, and leaves a `part` of that for the node's start. So a type that
@@ -203,7 +203,7 @@ mod tests {
 
     #[test]
     fn a_members_failure_is_kept_as_a_short_line_until_it_takes_entries() {
-        let context = NetworkContext::without_manager(Seat::default());
+        let context = NetworkContext::without_manager(NodeRecord::default());
         let page = io::Error::other("502\n".repeat(1000));
         [2, 3].iter().for_each(|member| context.note_sent(member, Some(&page)));
         context.note_sent(&3, None);
@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     fn a_network_learns_of_purges_and_of_the_stop() {
-        let mut context = NetworkContext::without_manager(Seat::default());
+        let mut context = NetworkContext::without_manager(NodeRecord::default());
         let budget = Budget::new(Arc::clone(&context.signals));
         budget.give_up(5);
         context.budget = Some(Arc::new(budget));

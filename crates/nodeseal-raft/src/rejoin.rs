@@ -16,7 +16,7 @@ use nodeseal::cluster::Replica;
 use nodeseal::store::Change;
 
 use crate::format::{HardState, LogId, SnapshotMeta, Vote};
-use crate::seat::Seat;
+use crate::node_record::NodeRecord;
 use crate::threads::Threads;
 use crate::{Data, NodeId, Snapshots, Transfer, state};
 
@@ -143,8 +143,8 @@ pub fn accept_loss(store: &Store) -> Result<(), nodeseal::Error> {
     let mut change = Change::new();
     Replica::note_loss(store, change.clear_accepted());
     // The cluster's id may be among the lost entries, and an empty log is now no mistake.
-    let id = Seat::of(store).map_err(nodeseal::Error::Stream)?.id;
-    Seat { id, has_begun: true, ..Seat::default() }.put(&mut change)?;
+    let id = NodeRecord::of(store).map_err(nodeseal::Error::Stream)?.id;
+    NodeRecord { id, has_begun: true, ..NodeRecord::default() }.put(&mut change)?;
     store.apply(change)
 }
 

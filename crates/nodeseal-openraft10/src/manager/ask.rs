@@ -12,11 +12,11 @@ use openraft::storage::RaftStateMachine;
 use openraft::type_config::TypeConfigExt;
 
 use super::{ClusterTypes, Forward, Manager};
-use crate::errand::{Answer, Courier, Errand, Member};
+use crate::peer::{Answer, Member, PeerClient, PeerRequest};
 
 /// The time between two attempts.
 pub(super) const PAUSE: Duration = Duration::from_millis(50);
-/// The time after which another node may lead, although this one still says that it works on an errand.
+/// The time after which another node may lead, although this one still says that it works on a request.
 const ATTEMPT: Duration = Duration::from_secs(10);
 
 impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
@@ -58,28 +58,31 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
 
     /// Like [`Manager::barrier`], without a deadline or a fallback. Returns the index that it has applied.
     pub(super) async fn catch_up(&self) -> io::Result<u64> {
-        match self.on_leader(&Errand::ReadIndex, || self.leader().into_iter().collect()).await? {
+        match self
+            .on_leader(&PeerRequest::ReadIndex, || self.leader().into_iter().collect())
+            .await?
+        {
             Answer::Index(index) => self.shared.engine().applied(index).await.map(|()| index),
             other => Err(other.into_error()),
         }
     }
 
-    /// Repeats an errand on this node and on the `candidates`, until a leader answers it.
+    /// Repeats a request on this node and on the `candidates`, until a leader answers it.
     pub(super) async fn on_leader(
         &self,
-        errand: &Errand<C::NodeId>,
+        request: &PeerRequest<C::NodeId>,
         candidates: impl Fn() -> Vec<Member<C>>,
     ) -> io::Result<Answer> {
         loop {
             let mut answer =
-                C::timeout(ATTEMPT, self.as_leader(errand)).await.unwrap_or(Ok(Answer::Later))?;
+                C::timeout(ATTEMPT, self.as_leader(request)).await.unwrap_or(Ok(Answer::Later))?;
             let leader = self.leader().map(|(id, _)| id);
             for to in candidates() {
                 if !matches!(answer, Answer::Later) {
                     break;
                 }
                 let may_lead = leader.as_ref() == Some(&to.0);
-                answer = match C::timeout(ATTEMPT, self.ask(to, errand)).await {
+                answer = match C::timeout(ATTEMPT, self.ask(to, request)).await {
                     Ok(Ok(answer)) => answer,
                     Ok(Err(error)) if may_lead && is_final(&error) => return Err(error),
                     _ => Answer::Later,
@@ -92,31 +95,31 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         }
     }
 
-    /// Sends an errand that may arrive twice.
+    /// Sends a request that may arrive twice.
     pub(super) async fn ask(
         &self,
         to: Member<C>,
-        errand: &Errand<C::NodeId>,
+        request: &PeerRequest<C::NodeId>,
     ) -> io::Result<Answer> {
-        self.carry(to, errand, &[], None).await
+        self.carry(to, request, &[], None).await
     }
 
-    /// Sends an errand and what follows it, like [`Courier::carry`].
+    /// Sends a request and what follows it, like [`PeerClient::carry`].
     pub(super) async fn carry(
         &self,
         to: Member<C>,
-        errand: &Errand<C::NodeId>,
+        request: &PeerRequest<C::NodeId>,
         rest: &[u8],
         is_sent: Option<&AtomicBool>,
     ) -> io::Result<Answer> {
-        let head = postcard::to_stdvec(errand).map_err(io::Error::other)?;
-        let answer = self.courier()?.carry(to, &[&head, rest], is_sent).await?;
+        let head = postcard::to_stdvec(request).map_err(io::Error::other)?;
+        let answer = self.client()?.carry(to, &[&head, rest], is_sent).await?;
         postcard::from_bytes(&answer).map_err(io::Error::other)
     }
 
-    pub(super) fn courier(&self) -> io::Result<&Arc<dyn Courier<C>>> {
+    pub(super) fn client(&self) -> io::Result<&Arc<dyn PeerClient<C>>> {
         let why = "this call needs the adapter's `Network`, but the node runs on another network";
-        self.errands.courier.as_ref().ok_or_else(|| io::Error::new(io::ErrorKind::Unsupported, why))
+        self.peers.client.as_ref().ok_or_else(|| io::Error::new(io::ErrorKind::Unsupported, why))
     }
 
     pub(super) fn metrics(&self) -> RaftMetrics<C> {

@@ -13,7 +13,7 @@ use openraft::type_config::TypeConfigExt;
 
 use super::ask::PAUSE;
 use super::{ClusterTypes, Forward, Manager};
-use crate::errand::{About, Answer, Errand, Member, Step};
+use crate::peer::{About, Answer, Member, PeerRequest, Step};
 use crate::{Invitation, MemberError, MemberRefusal};
 
 /// The time in which a node that was just started must begin to answer.
@@ -103,7 +103,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
                 }
             };
             while !matches!(
-                self.ask(joiner.clone(), &Errand::About(Some(index))).await,
+                self.ask(joiner.clone(), &PeerRequest::About(Some(index))).await,
                 Ok(Answer::About(About { has_applied: true, .. }))
             ) {
                 C::sleep(PAUSE).await;
@@ -136,8 +136,8 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         let me = self.raft().node_id().clone();
         let leader = self.leader().or_else(|| Some((me.clone(), self.address_of(&me)?)));
         if let Some((leader, at)) = leader.filter(|(leader, _)| leader != id) {
-            let errand = Errand::Reach(address::encode(leader.clone(), at)?);
-            if let answer @ Answer::Declined(_) = self.ask(joiner.clone(), &errand).await? {
+            let request = PeerRequest::Reach(address::encode(leader.clone(), at)?);
+            if let answer @ Answer::Declined(_) = self.ask(joiner.clone(), &request).await? {
                 let (leader, why) = (leader.to_string(), answer.into_error().to_string());
                 return Err(MemberRefusal::LeaderUnreachable { leader, why }.into());
             }
@@ -178,7 +178,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             self.reach(&moved).await?;
             let member = address::encode(id.clone(), node)?;
             if id == *self.raft().node_id() {
-                self.await_witness(&Errand::Reach(member.clone())).await?;
+                self.await_witness(&PeerRequest::Reach(member.clone())).await?;
             }
             self.step(Step::Move(member), Some(&moved)).await.map(drop)
         })
@@ -186,7 +186,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     }
 
     /// Lets the first other member that answers call this node, because a node also reaches itself at a local address.
-    async fn await_witness(&self, reach: &Errand<C::NodeId>) -> Result<(), MemberRefusal> {
+    async fn await_witness(&self, reach: &PeerRequest<C::NodeId>) -> Result<(), MemberRefusal> {
         for other in self.others() {
             match self.ask(other, reach).await {
                 Ok(Answer::Done) => break,
@@ -205,8 +205,8 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         id: &C::NodeId,
         call: impl Future<Output = Result<T, MemberError>>,
     ) -> Result<T, MemberError> {
-        self.courier().map_err(refusal_or_failure)?;
-        if self.errands.dir.as_ref().is_some_and(NodeDir::is_migrating) {
+        self.client().map_err(refusal_or_failure)?;
+        if self.peers.dir.as_ref().is_some_and(NodeDir::is_migrating) {
             return Err(MemberRefusal::Migrating.into());
         } else if !Cluster::can_record(&id.to_string()) {
             return Err(MemberRefusal::InvalidId.into());
@@ -247,7 +247,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         let at_its_address =
             |it: Member<C>| moved.filter(|moved| moved.0 == it.0).cloned().unwrap_or(it);
         let candidates = || self.others().into_iter().map(at_its_address).collect();
-        let answer = self.on_leader(&Errand::Change { step, seen }, candidates).await;
+        let answer = self.on_leader(&PeerRequest::Change { step, seen }, candidates).await;
         match answer.map_err(refusal_or_failure)? {
             Answer::Index(index) => {
                 Ok(self.shared.engine().applied(index).await.map(|()| Ok(index))?)
@@ -261,7 +261,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     async fn reach(&self, member: &Member<C>) -> Result<About, MemberError> {
         let late = C::now() + STARTING;
         loop {
-            match self.ask(member.clone(), &Errand::About(None)).await {
+            match self.ask(member.clone(), &PeerRequest::About(None)).await {
                 Ok(Answer::About(about)) => return self.check_name(&member.0, about),
                 Ok(answer) => return Err(answer.into_error().into()),
                 Err(error) => match error.kind() {

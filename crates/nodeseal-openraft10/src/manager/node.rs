@@ -168,11 +168,11 @@ where
         // A network without `pre_vote` grants each by itself, and elects as it would without.
         config.enable_pre_vote.get_or_insert(true);
         let context = replica.network_context()?;
-        let (network, standing) = (network.for_node(context.clone()), context.standing());
+        let (network, node_view) = (network.for_node(context.clone()), context.node_view());
         let bound = context.take_bound();
-        standing.seat().check(&id.to_string())?;
-        if bound.is_some() || !standing.seat().clusters.is_empty() {
-            standing.begin(id.to_string());
+        node_view.record().check(&id.to_string())?;
+        if bound.is_some() || !node_view.record().clusters.is_empty() {
+            node_view.begin(id.to_string());
         }
         // A leader without a majority must fall silent, or a follower that hears it lets nobody else be elected. That cancels
         // a snapshot's transfer, which only our network resumes. Without heartbeats, every idle leader would fall silent.

@@ -13,10 +13,10 @@ use openraft::storage::RaftStateMachine;
 
 use super::{ClusterTypes, Forward, Manager, Removal};
 use crate::MemberError;
-use crate::errand::Provision;
 use crate::order::{
     Action, Failure, Order, Report, SavedBackup, Secret, Success, check_text, parse_id, parse_node,
 };
+use crate::peer::Provision;
 
 /// The most bytes of an operator's name, as for every requester.
 const MAX_BY: usize = 255;

@@ -10,8 +10,8 @@ use nodeseal_raft::manager::{Consensus, ManagerError};
 use openraft::storage::RaftStateMachine;
 
 use super::{ClusterTypes, Forward, Manager};
-use crate::errand::{Answer, Errand, Member, Provided, ProviderOrder, Provision};
 use crate::order::{Action, Failure};
+use crate::peer::{Answer, Member, PeerRequest, Provided, ProviderOrder, Provision};
 
 impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     /// Lets all members do `provision`, and puts what each has done into `results`. `key` must be the current unlock key.
@@ -68,8 +68,8 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
                 return self.provide_here(order.clone()).await;
             }
             // At most once, or a repeated request could bring back a slot that was removed since.
-            let (errand, is_sent) = (Errand::Provide(order.clone()), AtomicBool::new(false));
-            match self.carry(to, &errand, &[], Some(&is_sent)).await? {
+            let (request, is_sent) = (PeerRequest::Provide(order.clone()), AtomicBool::new(false));
+            match self.carry(to, &request, &[], Some(&is_sent)).await? {
                 Answer::Provided(done) => Ok(done),
                 other => Err(other.into_error()),
             }
@@ -83,11 +83,8 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
 
     pub(super) async fn provide_here(&self, order: ProviderOrder) -> io::Result<Provided> {
         let ProviderOrder { by, provision, index, lock_version } = order;
-        let dir = self
-            .errands
-            .dir
-            .clone()
-            .ok_or_else(|| io::Error::other("the node has no `NodeDir`"))?;
+        let dir =
+            self.peers.dir.clone().ok_or_else(|| io::Error::other("the node has no `NodeDir`"))?;
         self.shared.engine().applied(index).await?;
         if self.view().lock_record().map_or(0, |it| it.version()) != lock_version {
             return Err(io::Error::other("the cluster's keys have changed meanwhile"));

@@ -13,7 +13,7 @@ use openraft::type_config::TypeConfigExt;
 
 use super::ask::PAUSE;
 use super::{ClusterTypes, Forward, Manager};
-use crate::errand::{About, Answer, Errand, Member, Step};
+use crate::peer::{About, Answer, Member, PeerRequest, Step};
 use crate::{MemberError, MemberRefusal};
 
 /// The options of [`Manager::remove`], which has an example. The default changes no key.
@@ -86,11 +86,11 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
 
     /// Lets another member remove this node, which gets no entry once it has left.
     async fn leave(&self, by: &str) -> Result<(), MemberError> {
-        let errand = Errand::Remove { by: by.to_owned(), id: self.raft().node_id().clone() };
+        let request = PeerRequest::Remove { by: by.to_owned(), id: self.raft().node_id().clone() };
         loop {
             let others = Some(self.others()).filter(|it| !it.is_empty());
             for other in others.ok_or(MemberRefusal::NoMajority)? {
-                match self.ask(other, &errand).await {
+                match self.ask(other, &request).await {
                     Ok(Answer::Done) => return Ok(()),
                     Ok(Answer::Refused(refusal)) => return Err(refusal.into()),
                     Ok(answer) => return Err(answer.into_error().into()),
@@ -214,10 +214,10 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         if member.0 == *self.raft().node_id() {
             return true;
         }
-        match (self.ask(member.clone(), &Errand::About(Some(index))).await, self.courier()) {
+        match (self.ask(member.clone(), &PeerRequest::About(Some(index))).await, self.client()) {
             (Ok(answer), _) => matches!(answer, Answer::About(About { has_applied: true, .. })),
-            (Err(error), Ok(courier)) if error.kind() == io::ErrorKind::Unsupported => {
-                courier.probe(member).await.is_ok()
+            (Err(error), Ok(client)) if error.kind() == io::ErrorKind::Unsupported => {
+                client.probe(member).await.is_ok()
             }
             _ => false,
         }

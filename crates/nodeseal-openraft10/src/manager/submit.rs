@@ -14,7 +14,7 @@ use openraft::type_config::TypeConfigExt;
 use super::ask::{PAUSE, is_final};
 use super::{ClusterTypes, Forward, Manager};
 use crate::Types;
-use crate::errand::{Answer, Errand, Member};
+use crate::peer::{Answer, Member, PeerRequest};
 use crate::replies::Replies;
 
 /// An error from [`Manager::submit`], which has an example. It says whether the command was written.
@@ -109,7 +109,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     }
 
     pub(super) fn with_replies(mut self, replies: Replies<C::R>) -> Self {
-        self.errands.replies = replies;
+        self.peers.replies = replies;
         self
     }
 
@@ -161,8 +161,8 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         entry: &[u8],
         progress: &mut Progress,
     ) -> io::Result<Attempt<C::R>> {
-        let (id, keeper) = (leader.0.clone(), self.errands.replies.keep());
-        match self.carry(leader, &Errand::Write, entry, Some(&progress.is_sent)).await {
+        let (id, keeper) = (leader.0.clone(), self.peers.replies.keep());
+        match self.carry(leader, &PeerRequest::Write, entry, Some(&progress.is_sent)).await {
             Ok(Answer::Index(index)) => {
                 progress.written_at = Some(index);
                 self.shared.engine().applied(index).await?;

@@ -12,8 +12,8 @@ use openraft::storage::RaftStateMachine;
 use openraft::type_config::TypeConfigExt;
 
 use super::{ClusterTypes, Forward, Manager};
-use crate::errand::{Answer, Errand, Member, removed};
 use crate::order::{Action, NodeReport, NodeStatus, Problem, Report, Role, Slot};
+use crate::peer::{Answer, Member, PeerRequest, removed};
 
 /// The time for the leader's answer.
 const LEADER: Duration = Duration::from_secs(2);
@@ -74,7 +74,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
 
     /// Returns an index that covers all acknowledged writes, if a majority answers.
     async fn read_index(&self) -> Option<u64> {
-        let asked = self.on_leader(&Errand::ReadIndex, || self.leader().into_iter().collect());
+        let asked = self.on_leader(&PeerRequest::ReadIndex, || self.leader().into_iter().collect());
         match C::timeout(LEADER, Box::pin(asked)).await {
             Ok(Ok(Answer::Index(index))) => Some(index),
             _ => None,
@@ -86,7 +86,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         let status = if id == *self.raft().node_id() {
             Ok(self.status(index).await)
         } else {
-            match C::timeout(ANSWER, self.ask((id, node), &Errand::Status(index))).await {
+            match C::timeout(ANSWER, self.ask((id, node), &PeerRequest::Status(index))).await {
                 Ok(Ok(Answer::Status(json))) => {
                     serde_json::from_str(&json).map_err(io::Error::from)
                 }
@@ -110,7 +110,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         let keys =
             keys.unwrap_or_else(|_| Err(io::Error::other("its disk has not answered in time")));
 
-        let health = self.errands.dir.as_ref().map(NodeDir::health);
+        let health = self.peers.dir.as_ref().map(NodeDir::health);
         // The health is up to a second old, so what this call has just seen replaces it.
         let is_outdated = |kind: &str| match kind {
             "action_pending" | "recovery_key_lost" => keys.is_ok(),
@@ -135,7 +135,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             name: self.keyring().identity().node_id().to_string(),
             role: self.role(),
             problems,
-            actions: duties.iter().map(|it| action(it, self.errands.dir.as_ref())).collect(),
+            actions: duties.iter().map(|it| action(it, self.peers.dir.as_ref())).collect(),
             slots: slots.into_iter().map(slot).collect(),
         }
     }

@@ -13,7 +13,7 @@ use openraft::{Instant, RaftTypeConfig};
 
 use super::message::{Call, Request};
 use super::server::Server;
-use crate::errand::Desk;
+use crate::peer::PeerHandler;
 
 /// The time for which a member's answer lets requests without a stamp in. After half of it, the members are asked again.
 const VALID: Duration = Duration::from_secs(10);
@@ -32,8 +32,8 @@ pub(super) async fn admit<C: RaftTypeConfig>(
     unstamped: &Unstamped<C>,
     Request { stamp, to, call, .. }: &Request<'_, C::NodeId>,
 ) -> io::Result<()> {
-    let (standing, me) = (context.standing(), node.id());
-    let own = standing.clusters(&standing.view());
+    let (node_view, me) = (context.node_view(), node.id());
+    let own = node_view.clusters(&node_view.view());
     let refuse = |why: String| {
         context.note_refused_request(&why);
         Err(io::Error::other(why))
@@ -51,16 +51,16 @@ pub(super) async fn admit<C: RaftTypeConfig>(
     if to != me {
         return Err(io::Error::other(format!("this is node {me}, not {to}")));
     }
-    match (stamp, node.desk()) {
-        (Some(stamp), _) if stamp.has_begun && !standing.seat().has_begun && node.is_empty() => {
+    match (stamp, node.handler()) {
+        (Some(stamp), _) if stamp.has_begun && !node_view.record().has_begun && node.is_empty() => {
             refuse(format!(
                 "node {} knows that node {me} has held the log, but this directory has none: if the old \
                  directory is lost, remove node {me}, and invite the machine under a new raft id",
                 one_line(&stamp.from)
             ))
         }
-        (None, Some(desk)) if !own.is_empty() && !matches!(call, Call::Probe) => {
-            let Err(rounds) = unstamped.await_member(desk).await else { return Ok(()) };
+        (None, Some(handler)) if !own.is_empty() && !matches!(call, Call::Probe) => {
+            let Err(rounds) = unstamped.await_member(handler).await else { return Ok(()) };
             let from = call.leader().map_or("a node".to_owned(), |id| format!("node {id}"));
             let why = format!(
                 "{from} has called node {me} without naming its cluster, which all members do: it belongs to \
@@ -92,8 +92,8 @@ impl<C: RaftTypeConfig> Unstamped<C> {
     }
 
     /// Waits briefly for such a member to answer. Otherwise returns the number of rounds that were in vain.
-    async fn await_member(&self, desk: Arc<dyn Desk>) -> Result<(), u32> {
-        self.ask(desk);
+    async fn await_member(&self, handler: Arc<dyn PeerHandler>) -> Result<(), u32> {
+        self.ask(handler);
         for _ in 0..LOOKS {
             let (is_found, is_running) = {
                 let rounds = self.rounds();
@@ -109,7 +109,7 @@ impl<C: RaftTypeConfig> Unstamped<C> {
     }
 
     /// Begins a round if one is due. It runs in the background, because a handshake may outlast any request.
-    fn ask(&self, desk: Arc<dyn Desk>) {
+    fn ask(&self, handler: Arc<dyn PeerHandler>) {
         let mut rounds = self.rounds();
         if rounds.is_running
             || is_within::<C>(rounds.found, VALID / 2)
@@ -122,7 +122,7 @@ impl<C: RaftTypeConfig> Unstamped<C> {
         }
         rounds.is_running = true;
         drop(rounds);
-        let (shared, round) = (self.clone(), desk.has_unstamped_member());
+        let (shared, round) = (self.clone(), handler.has_unstamped_member());
         drop(C::spawn(async move {
             // A panic is that of the caller's transport.
             let is_found = AssertUnwindSafe(round).catch_unwind().await.unwrap_or(false);

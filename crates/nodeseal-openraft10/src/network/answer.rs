@@ -27,7 +27,7 @@ use super::message::{
 use super::server::Server;
 use crate::Types;
 use crate::convert::{loaded, log_id, to_log_id, to_meta, to_vote, vote};
-use crate::errand::removed;
+use crate::peer::removed;
 
 /// The time after which a call is answered with [`Reply::Working`], so that its caller can tell slow work from a silent link.
 const WORK: Duration = Duration::from_millis(300);
@@ -67,7 +67,7 @@ struct Receiver<C: Types, S> {
     node: S,
     context: NetworkContext,
     inbox: Inbox<C>,
-    /// The caller may neither write nor send an errand.
+    /// The caller may neither write nor send a `PeerRequest`.
     is_raft_only: bool,
 }
 
@@ -144,7 +144,7 @@ impl<C: Types, S: Server<C>> Receiver<C, S> {
             {
                 return Err(removed());
             }
-            Call::Errand { .. } if self.is_raft_only => return Err(removed()),
+            Call::Peer { .. } if self.is_raft_only => return Err(removed()),
             // The caller then sends its command later.
             Call::Hello | Call::Prepare if self.inbox.is_crowded() => return Err(busy()),
             Call::Prepare if self.context.has_ended() => {
@@ -179,15 +179,15 @@ impl<C: Types, S: Server<C>> Receiver<C, S> {
                 self.node.write(command.map_err(io::Error::other)?).map_ok(Reply::Written).boxed()
             }
             Call::Probe => {
-                let standing = self.context.standing();
-                let stamps = !standing.clusters(&standing.view()).is_empty();
+                let node_view = self.context.node_view();
+                let stamps = !node_view.clusters(&node_view.view()).is_empty();
                 ready(Ok(Reply::Probed { stamps })).boxed()
             }
-            Call::Errand { ticket } => {
+            Call::Peer { ticket } => {
                 ticket.map_or(Ok(()), |ticket| self.use_up(ticket))?;
-                let desk =
-                    self.node.desk().ok_or_else(|| io::Error::other("the node is rejoining"))?;
-                desk.serve(tail.into(), former()).map_ok(Reply::Errand).boxed()
+                let handler =
+                    self.node.handler().ok_or_else(|| io::Error::other("the node is rejoining"))?;
+                handler.serve(tail.into(), former()).map_ok(Reply::Peer).boxed()
             }
             Call::Begin { of } => {
                 let meta = to_meta::<C>(self.context.decode_meta(tail)?)?;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nodeseal::secret::SecretBytes;
-use nodeseal_raft::standing::Standing;
+use nodeseal_raft::node_view::NodeView;
 use openraft::Instant;
 use openraft::type_config::TypeConfigExt;
 use openraft::type_config::alias::InstantOf;
@@ -15,7 +15,7 @@ use openraft::type_config::alias::InstantOf;
 use super::message::{Call, MAX_REQUEST, Reply, Stamp, decode_reply, encode, invalid, new_id};
 use super::transport::Transport;
 use crate::Types;
-use crate::errand::Member;
+use crate::peer::Member;
 
 /// The limit for connecting, with the handshake.
 const CONNECT: Duration = Duration::from_secs(3);
@@ -54,13 +54,13 @@ pub(super) struct Link<C: Types, T: Transport<C>> {
     ceiling: Option<(usize, InstantOf<C>)>,
     /// The time of the quickest short call.
     round_trip: Option<Duration>,
-    standing: Standing,
+    node_view: NodeView,
     /// When the node could not read a stamp, if it has taken each request since.
     unstamped_since: Option<InstantOf<C>>,
 }
 
 impl<C: Types, T: Transport<C>> Link<C, T> {
-    pub(super) fn new(transport: Arc<T>, (to, node): Member<C>, standing: Standing) -> Self {
+    pub(super) fn new(transport: Arc<T>, (to, node): Member<C>, node_view: NodeView) -> Self {
         let (idle, earned, ceiling, round_trip) = (None, None, None, None);
         Self {
             transport,
@@ -70,7 +70,7 @@ impl<C: Types, T: Transport<C>> Link<C, T> {
             earned,
             ceiling,
             round_trip,
-            standing,
+            node_view,
             unstamped_since: None,
         }
     }
@@ -121,8 +121,8 @@ impl<C: Types, T: Transport<C>> Link<C, T> {
 
     /// Returns `None` while this node does not know its cluster.
     fn stamp(&self) -> Option<Stamp> {
-        let (from, view) = (self.standing.id()?.to_owned(), self.standing.view());
-        let clusters = Some(self.standing.clusters(&view)).filter(|ids| !ids.is_empty())?;
+        let (from, view) = (self.node_view.id()?.to_owned(), self.node_view.view());
+        let clusters = Some(self.node_view.clusters(&view)).filter(|ids| !ids.is_empty())?;
         Some(Stamp { clusters, from, has_begun: view.name_of(&self.to.to_string()).is_some() })
     }
 
@@ -132,10 +132,10 @@ impl<C: Types, T: Transport<C>> Link<C, T> {
         call: &Call<C::NodeId>,
         tail: &[&[u8]],
     ) -> io::Result<Reply<C::NodeId>> {
-        // The manager has a deadline for a command and an errand, and openraft cancels a snapshot.
+        // The manager has a deadline for a command and a `PeerRequest`, and openraft cancels a snapshot.
         let may_last = matches!(
             call,
-            Call::Sync | Call::Forward { .. } | Call::Install { .. } | Call::Errand { .. }
+            Call::Sync | Call::Forward { .. } | Call::Install { .. } | Call::Peer { .. }
         );
         let (of, request) = self.request(stamp, call, tail)?;
         let mut reply = self.deliver(stamp, of, request.expose()).await?;

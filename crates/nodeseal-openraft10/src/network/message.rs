@@ -95,10 +95,10 @@ pub(super) enum Call<N> {
     },
     /// Asks whether the receiver stamps its requests.
     Probe,
-    /// Like [`Call::Hello`], but a node that knows no errand refuses it.
+    /// Like [`Call::Hello`], but a node that knows no `Peer` refuses it.
     Prepare,
-    /// The tail is a manager's errand. One with a ticket is done at most once.
-    Errand {
+    /// The tail is a manager's `PeerRequest`. One with a ticket is done at most once.
+    Peer {
         ticket: Option<u64>,
     },
 }
@@ -120,7 +120,7 @@ impl<N> Call<N> {
                 | Self::Part { is_last: true, .. }
                 | Self::Forward { .. }
                 | Self::Install { .. }
-                | Self::Errand { ticket: Some(_) }
+                | Self::Peer { ticket: Some(_) }
         )
     }
 }
@@ -139,7 +139,7 @@ pub(super) enum Reply<N> {
     Written(Option<ClusterOutcome>),
     Installed(Vote<N>),
     Probed { stamps: bool },
-    Errand(Vec<u8>),
+    Peer(Vec<u8>),
 }
 
 impl<N> Reply<N> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use nodeseal_raft::Transfer;
 use nodeseal_raft::machine::{ClusterCommand, ClusterOutcome};
-use nodeseal_raft::standing::Standing;
+use nodeseal_raft::node_view::NodeView;
 use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::{
@@ -16,7 +16,7 @@ use openraft::type_config::alias::SnapshotOf;
 
 use super::answer::answer;
 use super::server::Server;
-use crate::errand::Desk;
+use crate::peer::PeerHandler;
 use crate::{ClusterTypes, Forward, Manager, Snapshots, check_leader, write_as_leader};
 
 impl<C, F, S> Manager<C, F, S>
@@ -68,9 +68,9 @@ where
     }
 
     async fn answer_as(&self, request: &[u8], is_raft_only: bool) -> Vec<u8> {
-        let (standing, desk) = (self.standing().clone(), self.errands.desk.clone());
+        let (node_view, handler) = (self.node_view().clone(), self.peers.handler.clone());
         let node =
-            Running { raft: self.raft().clone(), snapshots: self.snapshots(), standing, desk };
+            Running { raft: self.raft().clone(), snapshots: self.snapshots(), node_view, handler };
         answer(node, self.network_context(), &self.raft().extension(), request, is_raft_only).await
     }
 }
@@ -78,8 +78,8 @@ where
 struct Running<C: ClusterTypes, S: RaftStateMachine<C>> {
     raft: Raft<C, S>,
     snapshots: Snapshots<C>,
-    standing: Standing,
-    desk: Option<Arc<dyn Desk>>,
+    node_view: NodeView,
+    handler: Option<Arc<dyn PeerHandler>>,
 }
 
 impl<C: ClusterTypes, S: RaftStateMachine<C, SnapshotData = Transfer>> Server<C> for Running<C, S> {
@@ -94,13 +94,13 @@ impl<C: ClusterTypes, S: RaftStateMachine<C, SnapshotData = Transfer>> Server<C>
 
     fn has_removed(&self, id: &str) -> bool {
         // In this order, because a node is recorded only after it has become a member.
-        let is_recorded = self.standing.view().has_used(id);
+        let is_recorded = self.node_view.view().has_used(id);
         let members = self.raft.metrics().borrow_watched().membership_config.clone();
         is_recorded && members.nodes().all(|(member, _)| member.to_string() != id)
     }
 
-    fn desk(&self) -> Option<Arc<dyn Desk>> {
-        self.desk.clone()
+    fn handler(&self) -> Option<Arc<dyn PeerHandler>> {
+        self.handler.clone()
     }
 
     async fn append(self, request: AppendEntriesRequest<C>) -> io::Result<AppendResult<C>> {

@@ -11,7 +11,7 @@ use openraft::raft::{
 };
 use openraft::type_config::alias::SnapshotOf;
 
-use crate::errand::Desk;
+use crate::peer::PeerHandler;
 
 /// A node, for one call. The defaults are those of a node that must neither vote nor lead.
 pub(crate) trait Server<C: RaftTypeConfig>: Sized + Send + Sync + 'static {
@@ -27,7 +27,7 @@ pub(crate) trait Server<C: RaftTypeConfig>: Sized + Send + Sync + 'static {
         false
     }
 
-    fn desk(&self) -> Option<Arc<dyn Desk>> {
+    fn handler(&self) -> Option<Arc<dyn PeerHandler>> {
         None
     }
 

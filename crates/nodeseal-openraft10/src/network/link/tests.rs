@@ -4,15 +4,15 @@
 use std::sync::Mutex;
 
 use nodeseal_raft::NetworkContext;
-use nodeseal_raft::seat::Seat;
+use nodeseal_raft::node_record::NodeRecord;
 use openraft::BasicNode;
 use tokio::time::{Instant, sleep};
 
-use super::super::courier::Pool;
+use super::super::client::Pool;
 use super::super::message::head;
 use super::super::test_types::Plain;
 use super::*;
-use crate::errand::Courier;
+use crate::peer::PeerClient;
 
 #[derive(Default)]
 struct Route {
@@ -59,7 +59,7 @@ struct Line(Link<Plain, Mutex<Route>>);
 
 impl Line {
     fn on(route: Route) -> Self {
-        Self(Link::new(Arc::new(Mutex::new(route)), (2, BasicNode::default()), Standing::default()))
+        Self(Link::new(Arc::new(Mutex::new(route)), (2, BasicNode::default()), NodeView::default()))
     }
 
     fn route(&self) -> std::sync::MutexGuard<'_, Route> {
@@ -187,17 +187,17 @@ impl Transport<Plain> for Released {
     }
 }
 
-fn standing() -> Standing {
-    let seat = Seat { clusters: vec!["c1".to_owned()], ..Seat::default() };
-    let standing = NetworkContext::without_manager(seat).standing().clone();
-    standing.begin("1".to_owned());
-    standing
+fn node_view() -> NodeView {
+    let record = NodeRecord { clusters: vec!["c1".to_owned()], ..NodeRecord::default() };
+    let node_view = NetworkContext::without_manager(record).node_view().clone();
+    node_view.begin("1".to_owned());
+    node_view
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_of_the_last_release_gets_no_stamp_until_it_may_have_been_upgraded() {
     let node = Arc::new(Released::default());
-    let mut link = Link::<Plain, _>::new(Arc::clone(&node), (2, BasicNode::default()), standing());
+    let mut link = Link::<Plain, _>::new(Arc::clone(&node), (2, BasicNode::default()), node_view());
     for pause in [Duration::ZERO, UNSTAMPED / 2, UNSTAMPED] {
         sleep(pause).await;
         link.ask(Call::Hello, &[]).await.unwrap();
@@ -207,7 +207,7 @@ async fn a_node_of_the_last_release_gets_no_stamp_until_it_may_have_been_upgrade
 
 #[tokio::test(start_paused = true)]
 async fn a_node_of_the_last_release_answers_a_probe_only_under_its_own_id() {
-    let pool = Pool::<Plain, _>::new(Arc::new(Released::default()), standing());
+    let pool = Pool::<Plain, _>::new(Arc::new(Released::default()), node_view());
     assert!(!pool.probe((2, BasicNode::default())).await.unwrap());
     assert!(pool.probe((3, BasicNode::default())).await.is_err());
 }

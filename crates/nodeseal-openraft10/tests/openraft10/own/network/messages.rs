@@ -13,7 +13,7 @@ const FAILED: u8 = 0;
 const DONE: u8 = 2;
 const TICKET: u8 = 3;
 const FORWARD: u8 = 7;
-const ERRAND: u8 = 11;
+const PEER: u8 = 11;
 
 /// Sends a call to the node `to`, without a stamp, and returns the reply's value.
 async fn ask(cluster: &Cluster, to: u8, call: &[&[u8]]) -> Vec<u8> {
@@ -79,19 +79,19 @@ async fn the_conversation_of_version_2_goes_as_it_was_written_down() {
     let (mut cluster, mut reply, mut count) = (Cluster::empty(2, key), Vec::new(), 0);
     for line in include_str!("../../../data/network-2/conversation.txt").lines() {
         match line.split_at_checked(1) {
-            Some(("1", seat)) => {
+            Some(("1", record)) => {
                 let store = cluster.nodes[&1].dir.create(Protector::unlock_key(&cluster.key), &[]);
                 let mut change = Change::new();
-                change.put_meta("raft-seat", &from_hex(seat));
+                change.put_meta("raft-seat", &from_hex(record));
                 store.unwrap().apply(change).unwrap();
                 cluster.start(1).await;
                 cluster.manager(1).maintain().await.unwrap();
             }
-            Some(("2", seat)) => {
+            Some(("2", record)) => {
                 let invitation =
                     Invitation::read(&include_bytes!("../../../data/network-2/invitation.txt")[..]);
                 let store = join(&cluster.nodes[&2].dir, invitation.unwrap(), &[]).unwrap();
-                assert_eq!(store.meta("raft-seat").unwrap().expose(), from_hex(seat));
+                assert_eq!(store.meta("raft-seat").unwrap().expose(), from_hex(record));
                 drop(store);
                 cluster.start(2).await;
             }
@@ -108,7 +108,7 @@ async fn the_conversation_of_version_2_goes_as_it_was_written_down() {
             }
             Some((kind @ ("<" | "="), value)) => {
                 let found = match (kind, &reply[..]) {
-                    ("=", [ERRAND, _, answer @ ..]) => answer,
+                    ("=", [PEER, _, answer @ ..]) => answer,
                     (_, whole) => whole,
                 };
                 let expected = from_hex(value);

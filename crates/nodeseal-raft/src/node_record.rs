@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::stream;
 
-const SEAT: &str = "raft-seat";
+const NAME: &str = "raft-seat";
 const VERSION: u8 = 1;
 
 /// The record that `docs/formats.md` specifies.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Seat {
+pub struct NodeRecord {
     /// The node's raft id, as text.
     pub id: Option<String>,
     /// The cluster's ids. They count only while the applied state has none.
@@ -24,14 +24,14 @@ pub struct Seat {
     pub has_begun: bool,
 }
 
-impl Seat {
+impl NodeRecord {
     /// Returns the store's record, or the default if it has none.
     pub fn of(store: &Store) -> io::Result<Self> {
-        let Some(bytes) = store.meta(SEAT) else { return Ok(Self::default()) };
+        let Some(bytes) = store.meta(NAME) else { return Ok(Self::default()) };
         let fields = bytes.expose().strip_prefix(&[VERSION]);
         let why = "the record of this node's cluster needs a later version of nodeseal";
-        let seat = fields.and_then(|it| postcard::from_bytes(it).ok());
-        seat.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, why))
+        let record = fields.and_then(|it| postcard::from_bytes(it).ok());
+        record.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, why))
     }
 
     /// Refuses another raft id than the directory's.
@@ -44,7 +44,7 @@ impl Seat {
     }
 
     pub(crate) fn put(&self, change: &mut Change) -> nodeseal::Result<()> {
-        change.put_meta(SEAT, &postcard::to_stdvec(&(VERSION, self)).map_err(stream)?);
+        change.put_meta(NAME, &postcard::to_stdvec(&(VERSION, self)).map_err(stream)?);
         Ok(())
     }
 

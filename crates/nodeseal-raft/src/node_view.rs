@@ -8,26 +8,26 @@ use nodeseal::cluster::{Cluster, Engine, Replica, Request};
 use nodeseal::id::NodeId;
 
 use crate::io_error;
-use crate::seat::Seat;
+use crate::node_record::NodeRecord;
 
-/// The node's [`Seat`] as it was at the start, and the applied state, which overrules that. It keeps no file open.
+/// The node's [`NodeRecord`] as it was at the start, and the applied state, which overrules that. It keeps no file open.
 #[derive(Debug, Clone, Default)]
-pub struct Standing {
+pub struct NodeView {
     replica: Weak<Replica<Engine>>,
-    seat: Arc<Seat>,
+    record: Arc<NodeRecord>,
     /// The raft id of a node that keeps the cluster's roster.
     id: Arc<OnceLock<String>>,
 }
 
-impl Standing {
-    pub(crate) fn new(replica: Weak<Replica<Engine>>, seat: Seat) -> Self {
-        Self { replica, seat: Arc::new(seat), id: Arc::default() }
+impl NodeView {
+    pub(crate) fn new(replica: Weak<Replica<Engine>>, record: NodeRecord) -> Self {
+        Self { replica, record: Arc::new(record), id: Arc::default() }
     }
 
     /// Returns the record that the store had at the start.
     #[must_use]
-    pub fn seat(&self) -> &Seat {
-        &self.seat
+    pub fn record(&self) -> &NodeRecord {
+        &self.record
     }
 
     /// Makes the maintenance record the cluster's id, and this node's. An engine that never calls this records neither.
@@ -35,7 +35,7 @@ impl Standing {
         self.id.get_or_init(|| id);
     }
 
-    /// Returns the raft id from [`Standing::begin`].
+    /// Returns the raft id from [`NodeView::begin`].
     #[must_use]
     pub fn id(&self) -> Option<&str> {
         self.id.get().map(String::as_str)
@@ -47,18 +47,18 @@ impl Standing {
         self.replica.upgrade().map(|it| it.view()).unwrap_or_default()
     }
 
-    /// Returns the ids of this node's cluster, if it knows any. `view` comes from [`Standing::view`].
+    /// Returns the ids of this node's cluster, if it knows any. `view` comes from [`NodeView::view`].
     #[must_use]
     pub fn clusters(&self, view: &Cluster) -> Vec<String> {
         let applied = Vec::from_iter(view.ids().map(str::to_owned));
-        if applied.is_empty() { self.seat.clusters.clone() } else { applied }
+        if applied.is_empty() { self.record.clusters.clone() } else { applied }
     }
 
     /// Returns the request for the cluster's id or for this node's, if one is due. It does not look at other nodes.
     pub(crate) fn due(&self, name: &NodeId, leads: bool) -> io::Result<Option<Request>> {
         let (Some(id), view) = (self.id(), self.view()) else { return Ok(None) };
         if leads && view.ids().next().is_none() {
-            let drawn = self.seat.clusters.first().cloned().map_or_else(Cluster::new_id, Ok);
+            let drawn = self.record.clusters.first().cloned().map_or_else(Cluster::new_id, Ok);
             return Ok(Some(Cluster::record_id(&drawn.map_err(io_error)?)));
         }
         let is_due = Cluster::can_record(id) && !view.has_used(id);
@@ -72,7 +72,11 @@ impl Standing {
             return Ok(());
         };
         let (id, clusters) = (Some(id.to_owned()), self.clusters(&view));
-        let seat = Seat { id, clusters, founds: None, has_begun: true };
-        if Seat::of(store).is_ok_and(|saved| saved == seat) { Ok(()) } else { seat.save(store) }
+        let record = NodeRecord { id, clusters, founds: None, has_begun: true };
+        if NodeRecord::of(store).is_ok_and(|saved| saved == record) {
+            Ok(())
+        } else {
+            record.save(store)
+        }
     }
 }

@@ -20,7 +20,7 @@ use crate::replies::Replies;
 pub(crate) type Member<C> = (<C as RaftTypeConfig>::NodeId, <C as RaftTypeConfig>::Node);
 
 #[derive(Serialize, Deserialize)]
-pub(crate) enum Errand<N> {
+pub(crate) enum PeerRequest<N> {
     /// Asks the leader for an index that covers all acknowledged writes.
     ReadIndex,
     /// An entry with the application's command follows.
@@ -102,7 +102,7 @@ impl Answer {
     pub(crate) fn into_error(self) -> io::Error {
         match self {
             Self::Declined(why) => io::Error::other(one_line(&why)),
-            _ => io::Error::new(io::ErrorKind::InvalidData, "the answer does not fit the errand"),
+            _ => io::Error::new(io::ErrorKind::InvalidData, "the answer does not fit the request"),
         }
     }
 }
@@ -119,25 +119,25 @@ pub(crate) struct About {
 
 /// The adapter's network, without the type of its transport. A node of an earlier release is an error of the kind `Unsupported`,
 /// one that gives no reply is `NotConnected`, and [`removed`] is `PermissionDenied`.
-pub(crate) trait Courier<C: RaftTypeConfig>: Send + Sync {
+pub(crate) trait PeerClient<C: RaftTypeConfig>: Send + Sync {
     /// Returns `true` if the node stamps its requests.
     fn probe(&self, to: Member<C>) -> BoxFuture<'_, io::Result<bool>>;
 
-    /// Carries an errand, which may arrive twice. With `is_sent`, it arrives at most once, and not before that is set.
+    /// Carries a request, which may arrive twice. With `is_sent`, it arrives at most once, and not before that is set.
     fn carry<'a>(
         &'a self,
         to: Member<C>,
-        errand: &'a [&'a [u8]],
+        request: &'a [&'a [u8]],
         is_sent: Option<&'a AtomicBool>,
     ) -> BoxFuture<'a, io::Result<Vec<u8>>>;
 }
 
-/// A manager as the receiver of errands, without its types.
-pub(crate) trait Desk: Send + Sync {
+/// A manager as the receiver of requests, without its types.
+pub(crate) trait PeerHandler: Send + Sync {
     /// `removed` is the caller's raft id, if that node was removed. It may then only finish its own removal.
     fn serve(
         self: Arc<Self>,
-        errand: SecretBytes,
+        request: SecretBytes,
         removed: Option<String>,
     ) -> BoxFuture<'static, io::Result<Vec<u8>>>;
 
@@ -145,31 +145,31 @@ pub(crate) trait Desk: Send + Sync {
     fn has_unstamped_member(self: Arc<Self>) -> BoxFuture<'static, bool>;
 }
 
-/// What a manager needs to send errands and to serve them.
-pub(crate) struct Errands<C: RaftTypeConfig> {
+/// What a manager needs to send requests and to serve them.
+pub(crate) struct Peers<C: RaftTypeConfig> {
     /// It is missing on a hand-written network.
-    pub(crate) courier: Option<Arc<dyn Courier<C>>>,
-    /// A clone of the manager, which has no desk of its own.
-    pub(crate) desk: Option<Arc<dyn Desk>>,
+    pub(crate) client: Option<Arc<dyn PeerClient<C>>>,
+    /// A clone of the manager, which has no handler of its own.
+    pub(crate) handler: Option<Arc<dyn PeerHandler>>,
     pub(crate) replies: Replies<C::R>,
     /// It is missing without the maintenance.
     pub(crate) dir: Option<NodeDir>,
 }
 
-impl<C: RaftTypeConfig> Clone for Errands<C> {
+impl<C: RaftTypeConfig> Clone for Peers<C> {
     fn clone(&self) -> Self {
         Self {
-            courier: self.courier.clone(),
-            desk: self.desk.clone(),
+            client: self.client.clone(),
+            handler: self.handler.clone(),
             replies: self.replies.clone(),
             dir: self.dir.clone(),
         }
     }
 }
 
-impl<C: RaftTypeConfig> Default for Errands<C> {
+impl<C: RaftTypeConfig> Default for Peers<C> {
     fn default() -> Self {
-        Self { courier: None, desk: None, replies: Replies::default(), dir: None }
+        Self { client: None, handler: None, replies: Replies::default(), dir: None }
     }
 }
 

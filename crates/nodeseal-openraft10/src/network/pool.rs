@@ -1,17 +1,17 @@
-//! Carrying errands, on links that are kept for the next one.
+//! Carrying requests, on links that are kept for the next one.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::future::BoxFuture;
-use nodeseal_raft::standing::Standing;
+use nodeseal_raft::node_view::NodeView;
 
 use super::link::Link;
 use super::message::{Call, Reply, unexpected};
 use super::transport::Transport;
 use crate::Types;
-use crate::errand::{Courier, Member, removed};
+use crate::peer::{Member, PeerClient, removed};
 
 /// The most links that are kept. Beyond that, the oldest is dropped.
 const IDLE: usize = 64;
@@ -19,13 +19,13 @@ const IDLE: usize = 64;
 /// Without it, each write on a follower would make a connection.
 pub(super) struct Pool<C: Types, T: Transport<C>> {
     transport: Arc<T>,
-    standing: Standing,
+    node_view: NodeView,
     idle: Mutex<Vec<Link<C, T>>>,
 }
 
 impl<C: Types, T: Transport<C>> Pool<C, T> {
-    pub(super) const fn new(transport: Arc<T>, standing: Standing) -> Self {
-        Self { transport, standing, idle: Mutex::new(Vec::new()) }
+    pub(super) const fn new(transport: Arc<T>, node_view: NodeView) -> Self {
+        Self { transport, node_view, idle: Mutex::new(Vec::new()) }
     }
 
     fn idle(&self) -> MutexGuard<'_, Vec<Link<C, T>>> {
@@ -35,7 +35,7 @@ impl<C: Types, T: Transport<C>> Pool<C, T> {
     fn take(&self, to: Member<C>) -> Link<C, T> {
         let mut idle = self.idle();
         let found = idle.iter().rposition(|link| link.leads_to(&to)).map(|at| idle.remove(at));
-        found.unwrap_or_else(|| Link::new(Arc::clone(&self.transport), to, self.standing.clone()))
+        found.unwrap_or_else(|| Link::new(Arc::clone(&self.transport), to, self.node_view.clone()))
     }
 
     fn put(&self, link: Link<C, T>) {
@@ -47,7 +47,7 @@ impl<C: Types, T: Transport<C>> Pool<C, T> {
     }
 }
 
-impl<C: Types, T: Transport<C>> Courier<C> for Pool<C, T> {
+impl<C: Types, T: Transport<C>> PeerClient<C> for Pool<C, T> {
     fn probe(&self, to: Member<C>) -> BoxFuture<'_, io::Result<bool>> {
         Box::pin(async move {
             let mut link = self.take(to);
@@ -67,7 +67,7 @@ impl<C: Types, T: Transport<C>> Courier<C> for Pool<C, T> {
     fn carry<'a>(
         &'a self,
         to: Member<C>,
-        errand: &'a [&'a [u8]],
+        request: &'a [&'a [u8]],
         is_sent: Option<&'a AtomicBool>,
     ) -> BoxFuture<'a, io::Result<Vec<u8>>> {
         Box::pin(async move {
@@ -79,8 +79,7 @@ impl<C: Types, T: Transport<C>> Courier<C> for Pool<C, T> {
                 ticket = Some(given);
                 is_sent.store(true, SeqCst);
             }
-            let Reply::Errand(answer) = ask(&mut link, Call::Errand { ticket }, errand).await?
-            else {
+            let Reply::Peer(answer) = ask(&mut link, Call::Peer { ticket }, request).await? else {
                 return Err(unexpected());
             };
             self.put(link);
@@ -89,7 +88,7 @@ impl<C: Types, T: Transport<C>> Courier<C> for Pool<C, T> {
     }
 }
 
-/// Like [`Link::ask`], with the kinds of error that [`Courier`] names.
+/// Like [`Link::ask`], with the kinds of error that [`PeerClient`] names.
 async fn ask<C: Types, T: Transport<C>>(
     link: &mut Link<C, T>,
     call: Call<C::NodeId>,

@@ -1,4 +1,4 @@
-//! Serving other managers' errands.
+//! Serving other managers' requests.
 
 use core::any::Any;
 use std::collections::BTreeMap;
@@ -19,9 +19,9 @@ use openraft::{ChangeMembers, LogIdOptionExt, Precondition, ReadPolicy};
 use super::submit::Attempt;
 use super::{ClusterTypes, Forward, Manager, Removal};
 use crate::MemberError;
-use crate::errand::{About, Answer, Courier, Desk, Errand, Step, removed};
+use crate::peer::{About, Answer, PeerClient, PeerHandler, PeerRequest, Step, removed};
 
-/// The time for which [`Errand::About`] waits for its entry.
+/// The time for which [`PeerRequest::About`] waits for its entry.
 const APPLYING: Duration = Duration::from_secs(1);
 
 impl<C: ClusterTypes, F: Forward<C> + Clone + 'static, S: RaftStateMachine<C>> Manager<C, F, S> {
@@ -31,43 +31,45 @@ impl<C: ClusterTypes, F: Forward<C> + Clone + 'static, S: RaftStateMachine<C>> M
         bound: Option<Box<dyn Any + Send>>,
         dir: &NodeDir,
     ) -> io::Result<Self> {
-        self.errands.dir = Some(dir.clone());
-        self.errands.courier =
-            bound.and_then(|it| it.downcast::<Arc<dyn Courier<C>>>().ok()).map(|it| *it);
-        let (raft, stored) = (self.raft(), self.standing().seat().founds.as_ref());
+        self.peers.dir = Some(dir.clone());
+        self.peers.client =
+            bound.and_then(|it| it.downcast::<Arc<dyn PeerClient<C>>>().ok()).map(|it| *it);
+        let (raft, stored) = (self.raft(), self.node_view().record().founds.as_ref());
         // openraft's metrics are empty until it has answered once.
         let is_initialized = raft.is_initialized().await.map_err(io::Error::other)?;
         if let Some(stored) = stored.filter(|_| !is_initialized) {
             let alone = BTreeMap::<C::NodeId, C::Node>::from([address::decode(stored)?]);
             raft.initialize(alone).await.map_err(io::Error::other)?;
         }
-        Ok(self.with_desk())
+        Ok(self.with_handler())
     }
 
-    pub(super) fn with_desk(mut self) -> Self {
-        self.errands.desk = Some(Arc::new(self.clone()));
+    pub(super) fn with_handler(mut self) -> Self {
+        self.peers.handler = Some(Arc::new(self.clone()));
         self
     }
 }
 
-impl<C: ClusterTypes, F: Forward<C> + 'static, S: RaftStateMachine<C>> Desk for Manager<C, F, S> {
+impl<C: ClusterTypes, F: Forward<C> + 'static, S: RaftStateMachine<C>> PeerHandler
+    for Manager<C, F, S>
+{
     fn serve(
         self: Arc<Self>,
         bytes: SecretBytes,
         former: Option<String>,
     ) -> BoxFuture<'static, io::Result<Vec<u8>>> {
         Box::pin(async move {
-            let is_allowed = |errand: &Errand<C::NodeId>| {
-                let is_own = |caller| matches!(errand, Errand::Remove { id, .. } if id.to_string() == caller);
+            let is_allowed = |request: &PeerRequest<C::NodeId>| {
+                let is_own = |caller| matches!(request, PeerRequest::Remove { id, .. } if id.to_string() == caller);
                 former.as_deref().is_none_or(is_own)
             };
             let answer = match postcard::take_from_bytes(bytes.expose()) {
-                Ok((errand, _)) if !is_allowed(&errand) => {
+                Ok((request, _)) if !is_allowed(&request) => {
                     return Err(removed());
                 }
-                Ok((errand, rest)) => self.attend(errand, rest).await?,
+                Ok((request, rest)) => self.attend(request, rest).await?,
                 Err(_) => {
-                    Answer::Declined("the errand needs a later version of nodeseal".to_owned())
+                    Answer::Declined("the request needs a later version of nodeseal".to_owned())
                 }
             };
             postcard::to_stdvec(&answer).map_err(io::Error::other)
@@ -76,21 +78,20 @@ impl<C: ClusterTypes, F: Forward<C> + 'static, S: RaftStateMachine<C>> Desk for 
 
     fn has_unstamped_member(self: Arc<Self>) -> BoxFuture<'static, bool> {
         // A hand-written network cannot tell.
-        let Some(courier) = self.errands.courier.clone() else { return Box::pin(ready(true)) };
+        let Some(client) = self.peers.client.clone() else { return Box::pin(ready(true)) };
         let others = self.others();
         Box::pin(async move {
-            let probes =
-                FuturesUnordered::from_iter(others.into_iter().map(|to| courier.probe(to)));
+            let probes = FuturesUnordered::from_iter(others.into_iter().map(|to| client.probe(to)));
             probes.any(|stamps| ready(matches!(stamps, Ok(false)))).await
         })
     }
 }
 
 impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
-    async fn attend(&self, errand: Errand<C::NodeId>, rest: &[u8]) -> io::Result<Answer> {
+    async fn attend(&self, request: PeerRequest<C::NodeId>, rest: &[u8]) -> io::Result<Answer> {
         let declined = |error: io::Error| Answer::Declined(error.to_string());
-        Ok(match errand {
-            Errand::Write => {
+        Ok(match request {
+            PeerRequest::Write => {
                 let command = self.shared.decode_own(rest).and_then(|it| self.shared.check_own(it));
                 match command {
                     Ok(command) => match self.write_here(command, rest.len()).await? {
@@ -100,36 +101,36 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
                     Err(error) => declined(error),
                 }
             }
-            Errand::About(index) => Answer::About(self.about(index).await?),
-            Errand::Reach(member) => {
-                let probed = self.courier()?.probe(address::decode(&member)?).await;
+            PeerRequest::About(index) => Answer::About(self.about(index).await?),
+            PeerRequest::Reach(member) => {
+                let probed = self.client()?.probe(address::decode(&member)?).await;
                 probed.map_or_else(declined, |_| Answer::Done)
             }
-            Errand::Remove { by, id } => {
+            PeerRequest::Remove { by, id } => {
                 match self.remove_other(&by, &id, &Removal::default()).await {
                     Ok(_) => Answer::Done,
                     Err(MemberError::Refused(refusal)) => Answer::Refused(refusal),
                     Err(MemberError::Unfinished(error)) => Answer::Declined(error.to_string()),
                 }
             }
-            Errand::Status(index) => {
+            PeerRequest::Status(index) => {
                 Answer::Status(serde_json::to_string(&self.status(index).await)?)
             }
-            Errand::Provide(order) => {
+            PeerRequest::Provide(order) => {
                 self.provide_here(order).await.map_or_else(declined, Answer::Provided)
             }
-            Errand::ReadIndex | Errand::Change { .. } => self.as_leader(&errand).await?,
+            PeerRequest::ReadIndex | PeerRequest::Change { .. } => self.as_leader(&request).await?,
         })
     }
 
-    /// Does an errand that only the leader can do. Fails only if this node has stopped, or cannot read the errand.
-    pub(super) async fn as_leader(&self, errand: &Errand<C::NodeId>) -> io::Result<Answer> {
+    /// Does a request that only the leader can do. Fails only if this node has stopped, or cannot read the request.
+    pub(super) async fn as_leader(&self, request: &PeerRequest<C::NodeId>) -> io::Result<Answer> {
         let read = match self.raft().ensure_linearizable(ReadPolicy::ReadIndex).await {
             Ok(read) => read.index(),
             Err(RaftError::APIError(_)) => return Ok(Answer::Later),
             Err(fatal) => return Err(io::Error::other(fatal)),
         };
-        let Errand::Change { step, seen } = errand else { return Ok(Answer::Index(read)) };
+        let PeerRequest::Change { step, seen } = request else { return Ok(Answer::Index(read)) };
         self.shared.engine().applied(read).await?;
         self.change(step, *seen).await
     }
@@ -190,7 +191,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             name: self.keyring().identity().node_id().to_string(),
             lock_version,
             has_other_log: self.metrics().last_log_index.is_some()
-                && self.standing().clusters(&self.view()).is_empty(),
+                && self.node_view().clusters(&self.view()).is_empty(),
             has_applied: applied.is_ok_and(|now| now.running_state.is_ok()),
         })
     }
