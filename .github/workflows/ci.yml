@@ -25,17 +25,13 @@ jobs:
       matrix:
         stages:
           - format dependencies
-          - lint workspaces providers
-          - test databases docs monitoring root model live processes nemesis
+          - lint workspaces
+          - test databases docs monitoring root processes
           - simulation
-          - servers
           - fuzz
     steps:
       - uses: actions/checkout@v6
       - run: git config --global safe.directory "$PWD" && rustup component add clippy rustfmt
-      # For Vault.
-      - if: contains(matrix.stages, 'providers')
-        uses: mamba-org/setup-micromamba@v2
       - run: FUZZ_SEED=${{ github.run_number }} .ci/run ${{ matrix.stages }}
 
   full:
@@ -52,7 +48,8 @@ jobs:
           - searches
           - simulation
           - mixed
-          - system docker nemesis manual
+          - providers
+          - model live system docker nemesis manual
           - kernels
           - rustcrypto
           - docsrs
@@ -84,6 +81,9 @@ jobs:
           fetch-depth: 0
       - run: git config --global safe.directory "$PWD" && rustup component add clippy
       - run: echo core >/proc/sys/kernel/core_pattern
+      # For Vault.
+      - if: contains(matrix.stages, 'providers')
+        uses: mamba-org/setup-micromamba@v2
       - run: .ci/full ${{ matrix.stages }}
 
   constant-time:

@@ -36,7 +36,7 @@ fn free_port() -> u16 {
 }
 
 fn missing<T>(command: &Command, error: &std::io::Error) -> T {
-    panic!("cannot run {:?}, which `.ci/run servers` installs: {error}", command.get_program())
+    panic!("cannot run {:?}, which `.ci/full servers` installs: {error}", command.get_program())
 }
 
 /// Returns the output, or else the complaint.
