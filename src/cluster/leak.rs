@@ -82,15 +82,13 @@ pub enum LeakFinding {
         /// The version's number.
         version: u64,
     },
-    /// Step: remove the leaked recovery key, before it can read the next unlock key's card.
-    DropRecoveryKey,
     /// Step: lock the cluster.
     Lock,
-    /// Step: replace the unlock key, and declare the leak.
+    /// Step: replace the unlock key, and declare the leak. That also removes the recovery key, so enroll a new one afterward.
     DeclareLeak,
     /// Step: replace the payload key as exposed.
     ReplacePayloadKey,
-    /// Step: remove the recovery key, which the leak has exposed too. Enroll a new one afterward.
+    /// Step: remove the recovery key, which an earlier leak has left exposed. Enroll a new one afterward.
     ReplaceRecoveryKey,
     /// Step: confirm the pending unlock key.
     ConfirmUnlockKey,

@@ -40,6 +40,8 @@ pub(super) struct Notes {
     pub(super) retired: u64,
     /// The index of the last command that added a payload key.
     pub(super) keyed: u64,
+    /// The version of the last lock record that declared a leak and removed a recovery key. It is not saved.
+    pub(super) recovery_dropped: u64,
     pub(super) last_loss: LastLoss,
     /// The times at which the managers of the restored backup had joined, by which their other backups are known.
     pub(super) ancestors: Vec<u64>,
@@ -272,7 +274,11 @@ impl Cluster {
         if declared {
             let keys = unlock_cards(old).into_iter();
             let keys = keys.map(|card| (fingerprint(&*card.recipient), version));
-            Arc::make_mut(&mut self.notes).keys.add(keys);
+            let notes = Arc::make_mut(&mut self.notes);
+            notes.keys.add(keys);
+            if old.has_recovery() && !new.has_recovery() {
+                notes.recovery_dropped = new.version();
+            }
         }
         // An exposed recovery key has opened every manager until it is removed.
         if declared || before.recovery_exposed && new.leaked() != 0 && !new.same_recovery(old) {

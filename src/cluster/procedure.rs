@@ -15,6 +15,7 @@ mod overtaken;
 mod refusal;
 
 pub(super) use guard::check;
+pub(super) use guard::declares_leak;
 use guard::{current, pending, recovery};
 pub use intent::KeyIntent;
 use intent::{Goal, Held, NewKey};
@@ -116,7 +117,7 @@ fn toward(cluster: &Cluster, facts: &Facts<'_>, goal: &Goal, is_committed: bool)
         (Goal::Unlock, None) => Ok(KeyStep::Done),
         (Goal::Unlock, Some(_)) if facts.must_stay_locked => Err(KeyRefusal::MustStayLocked.into()),
         (Goal::Unlock, Some(record)) => Ok(set(record.turned_off()?)),
-        (Goal::Leak { new, .. }, Some(record)) => leak(record, new),
+        (Goal::Leak { new, .. }, Some(record)) => leak(cluster, record, new),
         (Goal::Confirm(typed), Some(record)) => confirm(record, typed),
         // The other changes keep the record's unlock key, which the caller has not shown to have.
         _ if facts.is_held_back && (record.is_some() || matches!(goal, Goal::Evict { .. })) => {
@@ -184,15 +185,46 @@ fn withdraw(record: &LockRecord, held: &Held) -> Step {
     Ok(KeyStep::Propose(Request::withdraw_unlock_key(record.version())))
 }
 
-fn leak(record: &LockRecord, new: &NewKey) -> Step {
-    let is_current = new.is(current(record));
-    if is_current && guard::declares_leak(record) && !record.has_pending() {
-        return Ok(KeyStep::Done);
+fn leak(cluster: &Cluster, record: &LockRecord, new: &NewKey) -> Step {
+    if !repeats_leak(cluster, record, new)? {
+        return Ok(KeyStep::Propose(Request::replace_unlock_key(record.for_leak(&new.key)?)));
     }
-    if is_current || new.is(pending(record)) {
-        return Err(KeyRefusal::KeyInUse.into());
+    // A leak of version 0.3 has kept the recovery key.
+    Ok(if record.has_recovery() { set(record.without_recovery()?) } else { KeyStep::Done })
+}
+
+/// Returns `true` if `record` is the declaration of a leak with this key. Refuses any other key that it has.
+fn repeats_leak(cluster: &Cluster, record: &LockRecord, new: &NewKey) -> Result<bool, KeyRefusal> {
+    // A restore's record declares a leak too, but its key is a clean one, whose own leak would be a new one.
+    let is_declaration =
+        declares_leak(record) && !record.has_pending() && cluster.keys.lock_exposed;
+    match new.is(current(record)) {
+        true if is_declaration => Ok(true),
+        false if !new.is(pending(record)) => Ok(false),
+        _ => Err(KeyRefusal::KeyInUse),
     }
-    Ok(KeyStep::Propose(Request::replace_unlock_key(record.with_key(&new.key)?.with_leak())))
+}
+
+/// Checks the new key of `intent` for the eviction of the manager with the record `node`. Returns `true` for a repetition.
+pub(super) fn check_eviction(
+    cluster: &Cluster,
+    intent: &KeyIntent,
+    node: Option<&NodeId>,
+) -> Result<bool, KeyRefusal> {
+    let record = cluster.lock_record().filter(|it| it.is_locked()).ok_or(KeyRefusal::NotLocked)?;
+    let new = intent.goal().new_key().ok_or(KeyRefusal::NewKeyNeeded)?;
+    match repeats_leak(cluster, record, new)? {
+        true if node.is_some_and(|id| has_followed(cluster, id, record)) => {
+            Err(KeyRefusal::KeyInUse)
+        }
+        true => Ok(true),
+        false => guard::check_new(cluster, &[&new.card]).map(|()| false),
+    }
+}
+
+fn has_followed(cluster: &Cluster, id: &NodeId, record: &LockRecord) -> bool {
+    let keys = cluster.nodes.get(id).and_then(|node| node.keys);
+    keys.is_some_and(|keys| keys.kek_version == record.version())
 }
 
 fn enroll(cluster: &Cluster, record: &LockRecord, card: &RecoveryCard) -> Step {
@@ -225,23 +257,24 @@ fn evict(
     payload_key: &PayloadKey,
 ) -> Step {
     let (declaration, has_begun) = match (record, new) {
-        (Some(record), Some(new)) => (leak(record, new)?, new.is(current(record))),
+        // The node has followed that leak, so it was an earlier one.
+        (Some(record), Some(new))
+            if new.is(current(record)) && has_followed(cluster, id, record) =>
+        {
+            return Err(KeyRefusal::KeyInUse.into());
+        }
+        (Some(record), Some(new)) => (leak(cluster, record, new)?, new.is(current(record))),
         (None, None) => (KeyStep::Done, holds(cluster, payload_key)),
         (Some(_), None) => return Err(KeyRefusal::NewKeyNeeded.into()),
         (None, Some(_)) => return Err(KeyRefusal::NotLocked.into()),
     };
-    let Some(node) = cluster.nodes.get(id) else {
-        let unknown = KeyRefusal::Cluster(Refusal::not_found(ObjectKind::Node, id));
-        return if has_begun { Ok(KeyStep::Done) } else { Err(unknown.into()) };
-    };
-    if !matches!(declaration, KeyStep::Done) {
-        return Ok(declaration);
+    if !has_begun && !cluster.nodes.contains(id) {
+        return Err(KeyRefusal::Cluster(Refusal::not_found(ObjectKind::Node, id)).into());
     }
-    // The node has followed that leak, so it was an earlier one.
-    if record.zip(node.keys).is_some_and(|(record, keys)| keys.kek_version == record.version()) {
-        return Err(KeyRefusal::KeyInUse.into());
+    match declaration {
+        KeyStep::Done => remove(cluster, id, payload_key),
+        step => Ok(step),
     }
-    remove(cluster, id, payload_key)
 }
 
 fn holds(cluster: &Cluster, payload_key: &PayloadKey) -> bool {

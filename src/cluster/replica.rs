@@ -227,8 +227,8 @@ impl<L> Replica<L> {
         }
         order.poisoned = true;
         // Not under the state's lock: a writer that waited for it would hold up every view.
-        let newest = self.cluster().lock_record().cloned();
-        leak::record_applied(&self.keyring, &self.audit, newest.as_ref(), &events)?;
+        let newest = leak::NewestLock::of(&self.cluster());
+        leak::record_applied(&self.keyring, &self.audit, &newest, &events)?;
         order.poisoned = false;
         Ok(outcome)
     }

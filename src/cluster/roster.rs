@@ -1,6 +1,6 @@
-//! The id of a raft cluster, and the raft ids that its members have had.
+//! The id of a raft cluster, the raft ids that its members have had, and those that are being added.
 //!
-//! Both are referrers without secrets, which every release stores. The calls are public for the raft adapters.
+//! All are referrers without secrets, which every release stores. The calls are public for the raft adapters.
 
 use super::{Cluster, Referrer, Request};
 use crate::crypto::random;
@@ -10,6 +10,8 @@ use crate::error::Result;
 const CLUSTER: &str = "nodeseal.raft.cluster";
 /// The referrer's id is a raft id, a space, and the node's name if that is known.
 const MEMBER: &str = "nodeseal.raft.member";
+/// The referrer's id is the raft id of a node whose `add` has begun, and has not ended.
+const JOINING: &str = "nodeseal.raft.joining";
 /// The longest raft id, in bytes of text. A name must fit beside it.
 const MAX_RAFT_ID: usize = 128;
 
@@ -56,9 +58,25 @@ impl Cluster {
         self.names_of(raft_id).find(|name| !name.is_empty())
     }
 
-    /// Returns the names of all nodes that have held the log.
-    pub fn member_names(&self) -> impl Iterator<Item = &str> {
-        self.referrers_from(MEMBER, "").filter_map(|it| Some(it.rsplit_once(' ')?.1))
+    /// Returns each raft id that was used, with its node's name. That is empty if the node has not held the log.
+    pub fn roster(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.referrers_from(MEMBER, "").filter_map(|it| it.rsplit_once(' '))
+    }
+
+    /// Returns the request that sets or removes the mark of a node that is to become a voter.
+    #[must_use]
+    pub fn mark_joining(raft_id: &str, is_joining: bool) -> Request {
+        let mark = Referrer::new(JOINING, raft_id);
+        if is_joining {
+            Request::put_referrer(mark, Vec::new())
+        } else {
+            Request::remove_referrer(mark)
+        }
+    }
+
+    /// Returns the raft ids that have that mark.
+    pub fn joining(&self) -> impl Iterator<Item = &str> {
+        self.referrers_from(JOINING, "")
     }
 }
 
@@ -66,7 +84,7 @@ impl Cluster {
     /// Makes this another cluster, which has had no member. It gets its id at once, or the old cluster's leader could take
     /// a restored node over at its first start.
     pub(super) fn renew_roster(&mut self) -> Result<()> {
-        for kind in [CLUSTER, MEMBER] {
+        for kind in [CLUSTER, MEMBER, JOINING] {
             for old in
                 Vec::from_iter(self.referrers_from(kind, "").map(|id| Referrer::new(kind, id)))
             {

@@ -107,6 +107,12 @@ impl Node {
         self.replica.check_request(self.replica.store(), request).unwrap().unwrap_err()
     }
 
+    /// Declares a leak as version 0.3 did.
+    fn leak_keeping_recovery(&self, key: &UnlockKey) {
+        self.propose(Request::replace_unlock_key(self.record().with_key(key).unwrap().with_leak()));
+        self.replica.maintain().unwrap();
+    }
+
     fn record(&self) -> LockRecord {
         self.replica.keyring().lock_record()
     }
@@ -159,7 +165,7 @@ fn an_exposed_recovery_key_never_reads_the_card_of_its_successor() {
     let [old, new] = [(); 2].map(|()| RecoveryKey::generate().unwrap());
     let mut node = Node::new(Some(&first));
     node.change(&KeyIntent::enroll_recovery(&old.card(), &first));
-    node.change(&KeyIntent::leak(&second));
+    node.leak_keeping_recovery(&second);
     assert_eq!(node.refused(&KeyIntent::drop_recovery(&old)), KeyRefusal::Strands);
     let again = KeyIntent::enroll_recovery(&old.card(), &second);
     assert_eq!(node.refused(&again), KeyRefusal::RecoveryKeyUsed);
@@ -202,7 +208,7 @@ impl Leaked {
         let node = Node::new(Some(&first));
         node.change(&KeyIntent::enroll_recovery(&old.card(), &first));
         prepare(&node);
-        node.change(&KeyIntent::leak(&key));
+        node.leak_keeping_recovery(&key);
         Self { node, key, old, new }
     }
 
@@ -353,13 +359,58 @@ fn a_second_recovery_key_does_not_void_the_first() {
 
 #[test]
 fn after_a_later_change_only_the_same_intent_repeats_a_leak() {
-    let [first, second] = keys();
+    let [first, second, third] = keys();
     let (node, leak) = (Node::new(Some(&first)), KeyIntent::leak(&second));
-    node.change(&KeyIntent::enroll_recovery(&RecoveryKey::generate().unwrap().card(), &first));
     node.change(&leak);
-    node.change(&KeyIntent::drop_recovery(&second));
+    node.change(&KeyIntent::leak(&second));
+    node.change(&KeyIntent::rotate(&third));
     node.change(&leak);
     assert_eq!(node.refused(&KeyIntent::leak(&second)), KeyRefusal::KeyInUse);
+}
+
+/// The three intents that declare a leak. The manager `m2` is the one to evict.
+const LEAKS: [fn(&UnlockKey) -> KeyIntent; 3] = [
+    KeyIntent::leak,
+    |key| KeyIntent::slot_leak(key, |slot| slot.kind == SlotKind::Passphrase),
+    |key| KeyIntent::evict(&NodeId::new("m2").unwrap(), Some(key), &[]).unwrap(),
+];
+
+#[test]
+fn one_record_declares_a_leak_and_removes_the_recovery_key() {
+    for leak in LEAKS {
+        let ([first, second], recovery) = (keys(), RecoveryKey::generate().unwrap());
+        let node = Node::new(Some(&first));
+        node.change(&KeyIntent::enroll_recovery(&recovery.card(), &first));
+        node.add_manager("m2");
+        let before = node.record().version();
+        node.change(&leak(&second));
+        assert_eq!(node.opens([&first, &recovery, &second]), [false, false, true]);
+        node.change(&KeyIntent::drop_recovery(&second));
+        assert!(node.record().version() == before + 1 && node.asks_for_recovery_key());
+    }
+}
+
+#[test]
+fn a_repetition_removes_the_recovery_key_that_a_leak_has_left() {
+    for leak in LEAKS {
+        let Leaked { node, key, old, .. } = Leaked::after(|node| drop(node.add_manager("m2")));
+        let leaked = node.record().leaked();
+        node.replica.change_keys("alice", &leak(&key)).unwrap().unwrap();
+        assert_eq!((node.opens([&old, &key]), node.record().leaked()), ([false, true], leaked));
+    }
+}
+
+#[test]
+fn the_key_of_a_restore_is_no_repetition_of_a_leak() {
+    let [first, second, third] = keys();
+    let state = Node::new(Some(&first)).replica.view().under_new_key(&second).unwrap();
+    let node = restored(&state, &second).unwrap();
+    node.replica.maintain().unwrap();
+    node.add_manager("m2");
+    for leak in LEAKS {
+        assert_eq!(node.refused(&leak(&second)), KeyRefusal::KeyInUse);
+    }
+    node.change(&KeyIntent::leak(&third));
 }
 
 #[test]

@@ -303,14 +303,17 @@ impl<D: Driver> Scenario<D> {
         self.step("put a card", |it| it.driver.propose(it.manager(), request.clone()));
     }
 
-    /// Returns the state in a new backup, which the thief opens too.
+    /// Returns the state in a new backup, which the thief must not open.
     fn backup(&mut self) -> Cluster {
         self.driver.back_up(1, self.keys.last().unwrap()).unwrap();
         let (dir, state) = (tempfile::tempdir().unwrap(), self.driver.view(1).unwrap());
         let (path, lock) = (dir.path().join("backup"), state.lock_record().unwrap());
         Backup::write(&path, &state, &disks::identity(1), Protector::lock_record(lock)).unwrap();
         let open = || Backup::open(&path).unwrap();
-        self.thief.as_mut().unwrap().open_backup(open());
+        assert!(
+            !self.thief.as_ref().unwrap().opens_backup(open()),
+            "the leaked recovery key stays"
+        );
         open().unlock(self.keys.last().unwrap()).unwrap()
     }
 

@@ -11,11 +11,17 @@ use crate::time::Time;
 const LAGGED: &str = "behind the log";
 const LEAK: &str = "leak";
 const SAME_KEY: &str = "same key";
+const DROPS_RECOVERY: &str = "recovery key removed";
 
-/// Returns the detail of a `lock.behind` event, for a lock record that may declare a leak and keep the unlock key.
-pub(in crate::cluster) fn lag_detail(is_leak: bool, is_same_key: bool) -> Option<String> {
-    let words = [is_leak.then_some(LEAK), is_same_key.then_some(SAME_KEY)];
-    let words: Vec<_> = words.into_iter().flatten().collect();
+/// Returns the detail of a `lock.behind` event, for a lock record that may declare a leak, keep the unlock key, and remove the
+/// recovery key with that leak.
+pub(in crate::cluster) fn lag_detail(
+    is_leak: bool,
+    is_same_key: bool,
+    drops_recovery: bool,
+) -> Option<String> {
+    let words = [(is_leak, LEAK), (is_same_key, SAME_KEY), (drops_recovery, DROPS_RECOVERY)];
+    let words = Vec::from_iter(words.into_iter().filter_map(|(is, word)| is.then_some(word)));
     (!words.is_empty()).then(|| words.join(", "))
 }
 
@@ -118,6 +124,10 @@ impl Locks {
         self.changes.push(Change { version, lag, is_unproven: is_inferred });
         if says(LEAK) || is_inferred && !is_first {
             self.declared = Some(at);
+        }
+        if says(DROPS_RECOVERY) {
+            end(&mut self.recovery_keys, at);
+            self.recovery_changes.push(at);
         }
         match kind {
             "locked" if says(SAME_KEY) && !is_first => {}

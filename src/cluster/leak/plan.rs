@@ -161,13 +161,10 @@ fn of_locked_copy(ledger: &Ledger<'_>, at: Time) -> Vec<Found> {
 fn key_steps(ledger: &Ledger<'_>, leak: &Leak, period: &Period, is_renewed: bool) -> Vec<Found> {
     let (state, mut steps) = (ledger.state, Vec::new());
     let is_locked = !ledger.keys.slots.is_empty() && ledger.record.is_locked();
-    let drops =
+    let is_in_use =
         *leak == Leak::RecoveryKey && period.until.is_none() && is_locked && ledger.has_recovery();
-    if drops {
-        steps.push(Found::DropRecoveryKey);
-    }
     // An ordinary unlock key rotation keeps other keys that the old one revealed, such as those of other slots.
-    let renews = !is_renewed || drops;
+    let renews = !is_renewed || is_in_use;
     // An attacker who could read the log has the payload key stored in it.
     let payload_key = state.payload_keys().into_iter().next_back();
     if renews {
@@ -175,8 +172,8 @@ fn key_steps(ledger: &Ledger<'_>, leak: &Leak, period: &Period, is_renewed: bool
     } else if payload_key.is_some_and(|key| period.until.is_none_or(|until| key.made < until)) {
         steps.push(Found::ReplacePayloadKey);
     }
-    let exposes_recovery = renews && is_locked && ledger.record.has_recovery();
-    let replaces_recovery = (state.recovery_is_exposed() || exposes_recovery) && !drops;
+    // A leak removes the recovery key by itself.
+    let replaces_recovery = state.recovery_is_exposed() && !renews;
     steps.extend(replaces_recovery.then_some(Found::ReplaceRecoveryKey));
     let task = state.unlock_key_task();
     // A leak discards a pending key. Any other change is refused beside one.

@@ -13,15 +13,9 @@ pub(in crate::cluster) fn check(cluster: &Cluster, request: &Request) -> Result<
         Request::WithdrawUnlockKey { version } => *version == before.version(),
         // A stale record is the cluster's to refuse.
         Request::SetLock { record, .. } if record.version() > before.version() => {
-            let is_new = |card: &Card| !unlock_cards(before).iter().any(|known| known.same(card));
-            let is_back = |card: &Card| is_new(card) && cluster.has_leaked(card);
-            if unlock_cards(record).into_iter().any(is_back) {
-                return Err(KeyRefusal::LeakedKey);
-            }
-            let is_retired = |card: &Card| is_new(card) && cluster.keys.has_retired(card);
-            if unlock_cards(record).into_iter().any(is_retired) {
-                return Err(KeyRefusal::RetiredKey);
-            }
+            let mut new = unlock_cards(record);
+            new.retain(|card| !unlock_cards(before).iter().any(|known| known.same(card)));
+            check_new(cluster, &new)?;
             // With a new leak, the cluster knows that the new recovery key is exposed too.
             let replaces = record.has_recovery() && !record.same_recovery(before);
             if replaces && cluster.recovery_is_exposed() && !declares_leak(record) {
@@ -38,7 +32,18 @@ pub(in crate::cluster) fn check(cluster: &Cluster, request: &Request) -> Result<
     Ok(())
 }
 
-pub(super) const fn declares_leak(record: &LockRecord) -> bool {
+/// Refuses new unlock keys that the cluster has had before.
+pub(super) fn check_new(cluster: &Cluster, cards: &[&Card]) -> Result<(), KeyRefusal> {
+    if cards.iter().any(|card| cluster.has_leaked(card)) {
+        Err(KeyRefusal::LeakedKey)
+    } else if cards.iter().any(|card| cluster.keys.has_retired(card)) {
+        Err(KeyRefusal::RetiredKey)
+    } else {
+        Ok(())
+    }
+}
+
+pub(in crate::cluster) const fn declares_leak(record: &LockRecord) -> bool {
     record.leaked() != 0 && record.leaked() == record.version()
 }
 

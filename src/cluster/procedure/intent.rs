@@ -98,14 +98,15 @@ impl KeyIntent {
         Self::of(Goal::Withdraw(Held::of(held)))
     }
 
-    /// Declares a leak, and makes `new` the only unlock key at once. Every manager replaces its DEK, and the payload
-    /// key follows when all of them have.
+    /// Declares a leak, and makes `new` the cluster's only key at once: a pending key and the recovery key are removed. Every
+    /// manager replaces its DEK, and the payload key follows when all of them have.
     ///
     /// This node's passphrases and providers stay, and open the new keys. If the attacker could have added one, use
     /// [`KeyIntent::slot_leak`].
     ///
-    /// After any later change, such as [`KeyIntent::drop_recovery`], only this value or a clone can be repeated. A new intent
-    /// with the same key gets [`KeyRefusal::KeyInUse`], and changes nothing.
+    /// The cluster's current key gets [`KeyRefusal::KeyInUse`], and changes nothing. The exception is a repetition: a leak
+    /// with that key is the last change of the keys. **A repetition declares nothing new**, so a further leak needs another key.
+    /// After any later change, only this value or a clone can be repeated.
     pub fn leak(new: &UnlockKey) -> Self {
         Self::of(Goal::Leak { new: NewKey::of(new), slots: None })
     }
@@ -217,7 +218,16 @@ impl fmt::Debug for KeyIntent {
 pub(super) struct NewKey {
     pub(super) key: UnlockKey,
     pub(super) card: Card,
-    proposed: Mutex<Option<(u64, Fingerprint)>>,
+    proposed: Mutex<Option<Proposed>>,
+}
+
+/// A lock record that a change has proposed.
+#[derive(Clone, Copy)]
+pub(super) struct Proposed {
+    pub(super) version: u64,
+    /// The version of its last leak.
+    pub(super) leaked: u64,
+    pub(super) record: Fingerprint,
 }
 
 impl NewKey {
@@ -230,8 +240,8 @@ impl NewKey {
         }
     }
 
-    /// Returns the version and the lock record that the change has last proposed for this key.
-    pub(super) fn proposed(&self) -> MutexGuard<'_, Option<(u64, Fingerprint)>> {
+    /// Returns the lock record that the change has last proposed for this key.
+    pub(super) fn proposed(&self) -> MutexGuard<'_, Option<Proposed>> {
         self.proposed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

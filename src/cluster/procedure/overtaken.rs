@@ -1,7 +1,7 @@
 //! Telling that a change of the unlock key was committed, although a later change hides it.
 
 use super::guard::{current, pending};
-use super::intent::Goal;
+use super::intent::{Goal, Proposed};
 use super::refusal::KeyRefusal;
 use crate::cluster::notes::of_record;
 use crate::cluster::{Cluster, Request};
@@ -10,7 +10,11 @@ use crate::key::LockRecord;
 /// Notes the lock record that `request` leads to.
 pub(super) fn remember(cluster: &Cluster, goal: &Goal, request: &Request) {
     let Some(new) = goal.new_key() else { return };
-    let name = |record: &LockRecord| (record.version(), of_record(record));
+    let name = |record: &LockRecord| Proposed {
+        version: record.version(),
+        leaked: record.leaked(),
+        record: of_record(record),
+    };
     *new.proposed() = match request {
         Request::SetLock { record, .. } => Some(name(record)),
         Request::ConfirmUnlockKey { .. } => {
@@ -24,13 +28,15 @@ pub(super) fn remember(cluster: &Cluster, goal: &Goal, request: &Request) {
 pub(super) fn is_committed(cluster: &Cluster, goal: &Goal) -> bool {
     let record = cluster.lock_record().filter(|record| record.is_locked());
     let Some((new, record)) = goal.new_key().zip(record) else { return false };
-    let Some((version, proposed)) = *new.proposed() else { return false };
+    let Some(Proposed { version, leaked, record: proposed }) = *new.proposed() else {
+        return false;
+    };
     // A snapshot may have hidden which record got that version.
     let may_be =
         cluster.record_seen(version).map_or(record.version() > version, |seen| seen == proposed);
     may_be
         && match goal {
-            Goal::Leak { .. } | Goal::Evict { .. } => record.leaked() >= version,
+            Goal::Leak { .. } | Goal::Evict { .. } => record.leaked() >= leaked,
             Goal::Confirm(_) => !new.is(pending(record)),
             // A key that was only withdrawn may be added again.
             Goal::Rotate { .. } => {

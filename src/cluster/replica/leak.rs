@@ -65,7 +65,7 @@ impl<L> Replica<L> {
         if keys.kek_version < record.version() && self.audit.lock_behind().is_none() {
             let mut event = audit::event(&self.keyring, Action::LockBehind);
             event.version = Some(keys.kek_version);
-            event.detail = lag_detail(record.leaked() > keys.leak, false);
+            event.detail = lag_detail(record.leaked() > keys.leak, false, false);
             // A leaked key must stop working even if the audit file cannot be written.
             let _ = self
                 .keyring
@@ -131,12 +131,28 @@ impl Replica {
     }
 }
 
-/// Records the events of commands after which the lock record is `newest`. Each new `lock.change` gets a `lock.behind`
+/// The lock record after some commands, with what their events do not say.
+pub(super) struct NewestLock {
+    record: Option<Arc<LockRecord>>,
+    /// The version of the last leak that has removed a recovery key.
+    recovery_dropped: u64,
+}
+
+impl NewestLock {
+    pub(super) fn of(cluster: &Cluster) -> Self {
+        Self {
+            record: cluster.lock_record().cloned(),
+            recovery_dropped: cluster.notes.recovery_dropped,
+        }
+    }
+}
+
+/// Records the events of commands after which the lock record is `lock`. Each new `lock.change` gets a `lock.behind`
 /// before it, in the same write, so that no crash leaves the first without the second.
 pub(super) fn record_applied(
     keyring: &Keyring,
     sink: &FileSink,
-    newest: Option<&Arc<LockRecord>>,
+    lock: &NewestLock,
     events: &[Event],
 ) -> Result<()> {
     let recorded = sink.last_index();
@@ -144,7 +160,8 @@ pub(super) fn record_applied(
         let is_new = event.action == Action::LockChanged && event.index > recorded;
         // Version 0 comes from a key file, and none is behind it.
         let before = event.version.filter(|_| is_new)?.checked_sub(1)?;
-        let (held, newest) = (keyring.lock_record(), newest?);
+        let (held, newest) = (keyring.lock_record(), lock.record.as_ref()?);
+        let drops_recovery = event.version == Some(lock.recovery_dropped);
         let is_leak = event.version == Some(newest.leaked());
         let is_same_key = event.version == Some(newest.version())
             && held.version() <= before
@@ -153,7 +170,7 @@ pub(super) fn record_applied(
             time: event.time,
             by: event.by.clone(),
             version: Some(keyring.status().kek_version.min(before)),
-            detail: lag_detail(is_leak, is_same_key),
+            detail: lag_detail(is_leak, is_same_key, drops_recovery),
             ..audit::event(keyring, Action::LockBehind)
         })
     };

@@ -7,6 +7,7 @@ use crate::cluster::notes::unlock_cards;
 use crate::cluster::procedure::{self, Facts};
 use crate::cluster::{Cluster, KeyIntent, KeyRefusal, KeyStep, Request, Unopened};
 use crate::error::{Misuse, Result};
+use crate::id::NodeId;
 use crate::key::Card;
 use crate::keyring::Way;
 use crate::store::Store;
@@ -78,12 +79,16 @@ impl<L> Replica<L> {
             must_stay_locked: self.must_stay_locked(),
         };
         let step = procedure::next_step(&view, &facts, intent)?;
+        let declares = matches!(&step, Ok(KeyStep::Propose(Request::SetLock { record, .. }))
+            if procedure::declares_leak(record));
         match (&step, intent.leaked_slots()) {
-            (Ok(KeyStep::Propose(_)), Some(which)) => {
+            (_, Some(which)) if declares => {
                 self.revoke(by, store, which, || self.keyring.remove_slots(which))?;
             }
             // The leak was declared with the slot in place, which has therefore opened the new keys.
-            (Ok(KeyStep::Done), Some(which)) if !self.keyring.unlock_methods(which).is_empty() => {
+            (Ok(KeyStep::Done | KeyStep::Propose(_)), Some(which))
+                if !self.keyring.unlock_methods(which).is_empty() =>
+            {
                 // The next attempt can remove slots only once a remaining one has been opened. It reports if none has.
                 let _ = intent.new_key().map(|key| self.keyring.drill(Way::key(key)));
                 return Ok(Err(KeyRefusal::KeyInUse));
@@ -92,6 +97,18 @@ impl<L> Replica<L> {
             _ => {}
         }
         Ok(step)
+    }
+
+    /// Checks the key of the leak `intent` before a manager leaves the raft group to be evicted with it. `node` is that
+    /// manager's record. Returns `true` if the leak would be a repetition. It is public for `nodeseal-raft`.
+    #[doc(hidden)]
+    pub fn check_eviction(
+        &self,
+        store: &Store,
+        intent: &KeyIntent,
+        node: Option<&NodeId>,
+    ) -> Result<bool, KeyRefusal> {
+        procedure::check_eviction(&self.view_with(store), intent, node)
     }
 
     /// Checks a request before it is proposed. [`Replica::propose`] does this itself, and the steps of a [`KeyIntent`]

@@ -82,8 +82,11 @@ pub(super) fn rotate(session: &mut Session, to: Target<'_>, leaked: bool) -> Res
             intent = KeyIntent::slot_leak(&key, |slot| methods::name_of(slot).is_some());
         }
         let had_pending = has(session, LockRecord::has_pending);
+        let had_recovery = session.had_recovery || has(session, LockRecord::has_recovery);
         // The library records these removals.
-        let code = methods::removing(session, &[], |session| change_to(session, to, &intent))?;
+        let code = methods::removing(session, &[], |session| change_to(session, to, &intent));
+        tell_if_recovery_is_gone(session, had_recovery);
+        let code = code?;
         tell!("{REPLACED}");
         if had_pending {
             tell!("{DISCARDED}");
@@ -105,6 +108,7 @@ pub(super) fn rotate(session: &mut Session, to: Target<'_>, leaked: bool) -> Res
 
 pub(super) fn confirm(session: &mut Session, new: &UnlockKey) -> Result<ExitCode> {
     if session.confirmed {
+        tell_if_recovery_is_gone(session, session.had_recovery);
         return maintain(session);
     }
     let (intent, was_pending) = (KeyIntent::confirm(new), has(session, LockRecord::has_pending));
@@ -190,6 +194,13 @@ pub(super) fn decline_recovery(session: &mut Session) -> Result<ExitCode> {
     }
     change(session, &KeyIntent::decline_recovery())
         .inspect(|_| tell!("the store stays without a recovery key"))
+}
+
+/// Says so once a leak has removed the recovery key from the key file, even if a later step has failed.
+fn tell_if_recovery_is_gone(session: &Session, had_recovery: bool) {
+    if had_recovery && !has(session, LockRecord::has_recovery) && !session.key_file_lags() {
+        tell_revoked("removed the");
+    }
 }
 
 fn tell_revoked(how: &str) {

@@ -31,7 +31,6 @@ const CONFIRM: &str = "nodeseal unlock-key confirm --new-key-file FILE";
 enum Step {
     Lock,
     ReplaceUnlockKey,
-    DropRecoveryKey,
     ReplacePayloadKey,
 }
 
@@ -166,11 +165,10 @@ impl Plan {
                 return self.secrets.entry(name).or_default().push(version);
             }
             LeakFinding::Unseen(what) => return self.unseen.push(what),
-            LeakFinding::DropRecoveryKey => self.step(Step::DropRecoveryKey),
             LeakFinding::Lock => self.step(Step::Lock),
             LeakFinding::DeclareLeak => self.step(Step::ReplaceUnlockKey),
             LeakFinding::ReplacePayloadKey => self.step(Step::ReplacePayloadKey),
-            LeakFinding::ReplaceRecoveryKey => Step::DropRecoveryKey.command().to_owned(),
+            LeakFinding::ReplaceRecoveryKey => "nodeseal recovery drop".to_owned(),
             LeakFinding::ConfirmUnlockKey => CONFIRM.to_owned(),
             LeakFinding::RotateUnlockKey => {
                 self.commands.push("nodeseal unlock-key rotate --to FILE".to_owned());
@@ -263,7 +261,6 @@ impl Step {
         match self {
             Self::Lock => "nodeseal lock --to FILE",
             Self::ReplaceUnlockKey => "nodeseal unlock-key rotate --leaked --to FILE",
-            Self::DropRecoveryKey => "nodeseal recovery drop",
             Self::ReplacePayloadKey => "nodeseal payload-key rotate --leaked",
         }
     }
@@ -275,7 +272,7 @@ impl Step {
         key: &mut Option<Rc<Key>>,
         to: Option<Target<'_>>,
     ) -> Result<ExitCode> {
-        let revokes = matches!(self, Self::ReplaceUnlockKey | Self::DropRecoveryKey);
+        let revokes = self == Self::ReplaceUnlockKey;
         if revokes && key.as_deref().is_some_and(Key::is_method) {
             *key = data.allowing(Allowed::None).unlock_key()?.map(Rc::new);
         }
@@ -283,7 +280,6 @@ impl Step {
         within(Session::open_keeping(data, key.clone(), change)?, |session| match self {
             Self::Lock => keys::lock(session, required(to)?),
             Self::ReplaceUnlockKey => keys::rotate(session, required(to)?, true),
-            Self::DropRecoveryKey => keys::drop_recovery(session),
             Self::ReplacePayloadKey => keys::rotate_payload_key(session, true),
         })
     }

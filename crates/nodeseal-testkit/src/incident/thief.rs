@@ -59,8 +59,8 @@ impl Thief {
         }
     }
 
-    pub(super) fn open_backup(&mut self, backup: Backup) {
-        self.states.push(backup.unlock(&self.recovery).unwrap());
+    pub(super) fn opens_backup(&self, backup: Backup) -> bool {
+        backup.unlock(&self.recovery).is_ok()
     }
 
     /// Returns `true` if a stolen payload key opens the secret that `request` creates.

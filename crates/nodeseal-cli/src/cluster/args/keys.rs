@@ -15,12 +15,12 @@ pub(crate) enum UnlockKey {
     ///
     /// If an unlock method opens the store, the new key replaces one that is pending, for good.
     ///
-    /// With --leaked, the old key, a pending key and all unlock methods are removed for good.
+    /// With --leaked, the old key, a pending key, the recovery key and all unlock methods are removed for good.
     Rotate {
         #[command(flatten)]
         to: Destination,
         /// Declares the old key leaked. It is revoked without waiting for `confirm`, and data written under the old
-        /// keys is no longer trusted as authentic. A pending key and all unlock methods are removed.
+        /// keys is no longer trusted as authentic. A pending key, the recovery key and all unlock methods are removed.
         #[arg(long)]
         leaked: bool,
         #[command(flatten)]

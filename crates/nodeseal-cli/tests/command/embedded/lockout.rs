@@ -24,6 +24,11 @@ impl Data {
     /// Declares a leak, and changes the unlock key once more.
     fn handle_leak(&mut self) {
         self.ok(&["unlock-key", "rotate", "--leaked", "--to", &self.at("second")]);
+        self.follow_leak();
+    }
+
+    /// Takes the leak's new key, and replaces it once more.
+    fn follow_leak(&mut self) {
         self.take_key("second");
         self.ok(&["unlock-key", "rotate", "--to", &self.at("third")]);
         self.ok(&["unlock-key", "confirm", "--new-key-file", &self.at("third")]);
@@ -43,7 +48,7 @@ impl Data {
 }
 
 #[test]
-fn a_plan_does_not_drop_the_recovery_key_that_opened_the_store() {
+fn a_plan_drops_the_recovery_key_that_opened_the_store_only_for_a_new_key() {
     let mut data = Data::locked();
     data.enroll("recovery");
     let now = Time::now().to_string();
@@ -51,8 +56,9 @@ fn a_plan_does_not_drop_the_recovery_key_that_opened_the_store() {
     assert_eq!(data.fails(&plan, "").0, 2, "it lacks --to");
     data.fails(&[&plan[..], &["--to", &data.at("recovery")]].concat(), "");
     data.take_key("recovery");
-    let (code, said) = data.fails(&[&plan[..], &["--to", &data.at("new")]].concat(), "");
-    assert!(code == 1 && said.contains("unlock-key rotate"), "{said}");
+    data.ok(&[&plan[..], &["--to", &data.at("new")]].concat());
+    assert_eq!(data.fails(&["secret", "ls"], "").0, 3);
+    data.take_key("new");
     data.ok(&["secret", "ls"]);
 }
 
@@ -70,9 +76,11 @@ fn an_exposed_recovery_key_outlives_a_restore_and_takes_the_other_keys_with_it()
     let mut data = Data::locked();
     data.enroll("recovery");
     let before = Time::now().to_string();
-    data.handle_leak();
+    let old = data.key.as_ref().unwrap().as_bytes();
+    crate::support::leak_keeping_recovery(data.path().as_ref(), old, data.at("second").as_ref());
+    data.follow_leak();
     let plan = data.ok(&["plan", "leak", "--what", "recovery-key", "--at", &before]);
-    assert!(plan.contains("recovery drop") && plan.contains("--leaked"), "{plan}");
+    assert!(plan.contains("--leaked"), "{plan}");
     let again = data.fails(&["recovery", "enroll", &data.at("recovery.card")], "").1;
     assert!(again.contains("this recovery key is exposed"), "{again}");
     data.ok(&["backup", &data.at("backup")]);

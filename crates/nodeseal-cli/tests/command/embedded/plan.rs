@@ -65,9 +65,8 @@ fn a_leaked_recovery_key_is_not_ended_by_dropping_it() {
     let at = now();
     for what in ["recovery-key", "unlock-key", "node"] {
         let (_, plan) = data.plan(what, &at, &[]);
-        assert!(does(&plan, "recovery drop") && does(&plan, "--leaked"), "{plan}");
+        assert!(!does(&plan, "recovery drop") && does(&plan, "--leaked"), "{plan}");
     }
-    // As if the steps had been cut short after the first one.
     data.ok(&["recovery", "drop"]);
     let (_, plan) = data.plan("recovery-key", &at, &[]);
     assert!(!does(&plan, "recovery drop") && does(&plan, "--leaked"), "{plan}");

@@ -57,9 +57,9 @@ fn shares_of_a_recovery_key_open_a_store_whose_unlock_key_is_lost() {
     );
     let new = data.dir.path().join("new").to_str().unwrap().to_owned();
     let rotated = data.run(&["unlock-key", "rotate", "--leaked", "--to", &new], "");
-    assert!(
-        rotated.status.success() && err(&rotated).contains("the recovery key was exposed, too")
-    );
+    assert!(rotated.status.success() && err(&rotated).contains("removed the recovery key"));
+    assert_eq!(data.fails(&["secret", "ls"], "").0, 3);
+    data.key = Some(fs::read_to_string(&new).unwrap());
     assert!(!data.ok(&["status"]).contains("versions of secrets under a payload key that leaked"));
     let verify = ["restore", "--verify", &backup, "--unlock-key-file", &again];
     let restored = run(&verify, b"");
@@ -67,7 +67,6 @@ fn shares_of_a_recovery_key_open_a_store_whose_unlock_key_is_lost() {
     data.key = unlock_key;
     assert_eq!(data.fails(&["secret", "ls"], "").0, 3, "the lost key opens nothing any more");
     data.key = Some(fs::read_to_string(&new).unwrap());
-    data.ok(&["recovery", "drop"]);
     // While a new key is due, that counts as a repetition.
     data.ok(&["recovery", "drop"]);
     data.ok(&["recovery", "decline"]);

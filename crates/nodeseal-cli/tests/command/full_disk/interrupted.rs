@@ -69,6 +69,29 @@ fn an_interrupted_drop_of_the_recovery_key_is_reported_and_can_be_repeated() {
 
 #[test]
 #[ignore = "needs strace"]
+fn an_interrupted_leak_never_locks_out_an_operator_who_has_only_the_recovery_key() {
+    nodeseal_testkit::needs::program("strace");
+    let made = Made::new();
+    made.interrupt("unlock-key rotate --leaked --to @/new-key");
+    let dir = made.copy();
+    // Without the new key, nothing finishes the leak.
+    for line in ["recovery drop", "secret rm unknown", "node add w9", DELIVER] {
+        assert_eq!(made.with_key(line, "recovery"), None, "{line}");
+        assert!(made.with_key("secret ls", "recovery").is_some(), "{line}");
+    }
+    // The new key may be lost too.
+    fs::remove_file(dir.join("new-key")).unwrap();
+    assert!(made.with_key("unlock-key rotate --leaked --to @/other-key", "recovery").is_some());
+    let opens = |key| made.with_key("secret ls", key).is_some();
+    assert_eq!(["key", "recovery", "other-key"].map(opens), [false, false, true]);
+
+    made.copy();
+    assert!(made.with_key("unlock-key confirm --new-key-file @/new-key", "recovery").is_some());
+    assert_eq!(["key", "recovery", "new-key"].map(opens), [false, false, true]);
+}
+
+#[test]
+#[ignore = "needs strace"]
 fn an_interrupted_unlock_can_be_repeated() {
     nodeseal_testkit::needs::program("strace");
     // Before and after the key file begins to follow the log.

@@ -149,7 +149,8 @@ fn json_has_what_the_text_has_under_the_same_name() {
     place.ok("recovery new --to recovery");
     place.ok("recovery card --recovery-key-file recovery --to card");
     place.ok("recovery enroll card --unlock-key-file key");
-    place.ok("unlock-key rotate --leaked --to new --unlock-key-file key");
+    let (data, new) = (place.path("data"), place.path("new"));
+    crate::support::leak_keeping_recovery(&data, &place.read("key"), &new);
     let status = "status --unlock-key-file new";
     let (text, json) = (place.ok(status), place.json(&format!("{status} --json")));
     let lines =

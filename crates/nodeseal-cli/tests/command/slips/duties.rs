@@ -15,13 +15,13 @@ fn the_duties_after_a_leak_end_with_only_new_keys() {
     place.ok("unlock-key rotate --leaked --to second --unlock-key-file key");
     let duties =
         |key: &str| place.json(&format!("status --json --unlock-key-file {key}"))["duties"].take();
-    for (duty, line) in [
-        ("replace-recovery-key", "recovery enroll new.card"),
-        ("change-unlock-key", "unlock-key rotate --to third"),
-        ("confirm-unlock-key", "unlock-key confirm --new-key-file third"),
+    for (duty, line, key) in [
+        ("change-unlock-key", "unlock-key rotate --to third", "second"),
+        ("confirm-unlock-key", "unlock-key confirm --new-key-file third", "second"),
+        ("enroll-recovery-key", "recovery enroll new.card", "third"),
     ] {
-        assert_eq!(duties("second")[0], duty);
-        place.ok(&format!("{line} --unlock-key-file second"));
+        assert_eq!(duties(key)[0], duty);
+        place.ok(&format!("{line} --unlock-key-file {key}"));
     }
     assert_eq!(duties("third"), json!([]));
     let code = |key| place.code(&format!("secret ls --unlock-key-file {key}"));

@@ -48,6 +48,7 @@ impl Operator {
         self.0.ok("recovery new --to recovery");
         self.0.ok("recovery card --recovery-key-file recovery --to card");
         self.ok("recovery enroll card");
+        self.0.write("enrolled", b"");
     }
 
     /// Fills in a step's placeholder, and runs it.
@@ -65,8 +66,8 @@ impl Operator {
         if words[0] == "lock" || step.contains("--leaked --to") || step.contains("confirm") {
             self.0.shell("cp new key");
         }
-        if step.starts_with("recovery drop") {
-            self.0.write("dropped", b"");
+        if step.contains("--leaked --to") {
+            self.0.shell("if [ -e enrolled ]; then mv enrolled dropped; fi");
         }
     }
 

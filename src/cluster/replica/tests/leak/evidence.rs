@@ -72,6 +72,48 @@ fn a_plan_has_the_steps_that_are_left() {
     for _ in 0..2 {
         propose(&replica, |old| old.with_recovery(&RecoveryKey::generate()?.card())).unwrap();
     }
-    assert!(plans(Leak::RecoveryKey, Time::now(), LeakFinding::DropRecoveryKey));
-    assert!(!plans(Leak::UnlockKey, Time::now(), LeakFinding::DropRecoveryKey));
+    for leak in [Leak::RecoveryKey, Leak::UnlockKey] {
+        assert!(plans(leak.clone(), Time::now(), LeakFinding::DeclareLeak));
+        assert!(!plans(leak, Time::now(), LeakFinding::ReplaceRecoveryKey));
+    }
+}
+
+#[test]
+fn a_recovery_key_counts_until_the_leak_that_removes_it() {
+    let (_, replica) = locked();
+    let enroll =
+        || propose(&replica, |old| old.with_recovery(&RecoveryKey::generate()?.card())).unwrap();
+    enroll();
+    let during = Time::now();
+    replica.change_keys("alice", &crate::cluster::KeyIntent::leak(&key(2))).unwrap().unwrap();
+    let after = Time::now();
+    for has_successor in [false, true] {
+        if has_successor {
+            enroll();
+        }
+        let found = replica.assess_leak(&Leak::RecoveryKey, during).unwrap();
+        assert!(
+            covers(&found, during) && !covers(&found, after) && secrets(&found) == ["a"].into()
+        );
+        assert!(
+            !found.contains(&LeakFinding::DeclareLeak)
+                && !found.contains(&LeakFinding::ReplaceRecoveryKey)
+        );
+        assert!(replica.assess_leak(&Leak::RecoveryKey, after).is_err());
+    }
+}
+
+#[test]
+fn a_recovery_key_that_a_leak_has_left_is_still_to_be_removed() {
+    let (_, replica) = locked();
+    propose(&replica, |old| old.with_recovery(&RecoveryKey::generate()?.card())).unwrap();
+    let before = Time::now();
+    propose(&replica, declare).unwrap();
+    assert!(
+        replica
+            .assess_leak(&Leak::UnlockKey, before)
+            .unwrap()
+            .contains(&LeakFinding::ReplaceRecoveryKey)
+    );
+    assert!(covers(&replica.assess_leak(&Leak::RecoveryKey, before).unwrap(), Time::now()));
 }

@@ -73,7 +73,8 @@ fn a_recovery_key_that_outlived_the_declaration_has_read_what_came_between() {
     me.enroll();
     restore(&me.0);
     let at = Time::now();
-    me.take("unlock-key rotate --leaked --to FILE");
+    crate::support::leak_keeping_recovery(&me.0.path("data"), &me.0.read("key"), &me.0.path("new"));
+    me.0.shell("cp new key");
     me.ok("secret create between old");
     me.ok("recovery drop");
     assert!(me.plan("recovery-key", at).1.iter().any(|step| step.contains("rotate between")));

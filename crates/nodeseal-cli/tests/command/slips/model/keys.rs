@@ -108,6 +108,7 @@ impl Operator {
         let since = self.belief.passphrase.as_ref().map_or(Time::now(), |_| self.passphrase_added);
         let (stolen, readable) = (self.deks(), self.belief.secrets.clone());
         self.replace_key("unlock-key rotate --leaked", |status| has_duty(status, "declare-leak"));
+        self.belief.revoked.extend(self.belief.recovery.take());
         self.passphrase_is_gone();
         self.check();
         self.check_renewed(&stolen);
@@ -126,7 +127,6 @@ impl Operator {
             match first.map(|duty| duty.as_str().unwrap()) {
                 None => return,
                 Some("maintain") => self.must("node update node --label-add seen"),
-                Some("replace-recovery-key") => self.toggle_recovery(),
                 Some("enroll-recovery-key") => self.must("recovery decline"),
                 Some("change-unlock-key") => self.rotate(),
                 Some(other) => panic!("an unexpected duty: {other}"),
