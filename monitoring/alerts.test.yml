@@ -96,6 +96,36 @@ tests:
         eval_time: 5m
         exp_samples: []
 
+  - name: a file is missing, also after the restart that fails
+    interval: 1m
+    input_series:
+      - { series: 'up{job="prod", instance="erased"}', values: 1 1 0 0 1x5 }
+      - { series: 'nodeseal_problem{job="prod", instance="erased", kind="file_missing"}', values: 1 1 stale _ 0x5 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples:
+          - { labels: '{alertname="NodesealFileMissing", instance="erased"}', value: 1 }
+      - expr: *firing
+        eval_time: 5m
+        exp_samples: []
+
+  - name: another cluster keeps calling, but not one wrong order
+    interval: 1m
+    input_series:
+      - { series: 'up{job="prod", instance="called"}', values: 1x10 }
+      - { series: 'up{job="prod", instance="once"}', values: 1x10 }
+      - { series: 'nodeseal_problem{job="prod", instance="called", kind="foreign_requests"}', values: 1x4 0x5 }
+      - { series: 'nodeseal_problem{job="prod", instance="once", kind="foreign_requests"}', values: 0 0 0 1 0x6 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples:
+          - { labels: '{alertname="NodesealForeignRequests", instance="called"}', value: 1 }
+      - expr: *firing
+        eval_time: 6m
+        exp_samples: []
+
   - name: a provider that stays away, but not a short outage
     interval: 1m
     input_series:

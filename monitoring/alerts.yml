@@ -85,6 +85,20 @@ groups:
         annotations:
           summary: "The next start of {{ $labels.instance }} will refuse its key file."
 
+      - alert: NodesealFileMissing
+        expr: last_over_time(nodeseal_problem{kind="file_missing"}[1h]) == 1 and on (job, instance) up
+        labels: { severity: critical }
+        annotations:
+          summary: "The next start of {{ $labels.instance }} will fail, because a file is missing."
+
+      - alert: NodesealForeignRequests
+        expr: last_over_time(nodeseal_problem{kind="foreign_requests"}[10m]) == 1 and on (job, instance) up
+        # An order with a wrong address causes a few of them.
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "Another cluster keeps calling {{ $labels.instance }}."
+
       - alert: NodesealLeakUnfinished
         expr: last_over_time(nodeseal_leak_unfinished[10m]) == 1 and on (job, instance) up
         for: 15m

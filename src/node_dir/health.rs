@@ -22,7 +22,10 @@ use super::problem::Problem;
 /// | `no_leader` | a manager knows no leader, as in an election; or for three election timeouts, it has not heard from its leader, or as the leader from a majority | not ready |
 /// | `entries_refused` | [`Alert::EntriesRefused`] | not ready |
 /// | `catching_up` | a manager has not yet applied what the cluster had committed at its start | not ready |
+/// | `second_cluster` | a manager is its cluster's only member, and another cluster calls it as one of its own | not ready |
 /// | `writes_stuck` | [`Alert::WritesStuck`] | none |
+/// | `file_missing` | the key file, the snapshot or another file of the log is gone, so the next start would fail | none |
+/// | `foreign_requests` | a manager has refused a request of another cluster in the last ten seconds | none |
 /// | `disk_full` | a call of the log has found the disk full, and nothing was written since | none |
 /// | `autolock_off` | [`Alert::Unlocked`] | none |
 /// | `provider_failed` | [`Alert::Waiting`] or [`Alert::Drill`] | none |

@@ -48,6 +48,16 @@ impl NodeDir {
         });
     }
 
+    /// Records why the manager has lately refused a request of another cluster, and whether it seems to have been founded
+    /// beside that one. It is public for `nodeseal-raft`.
+    #[doc(hidden)]
+    pub fn note_foreign(&self, why: Option<String>, is_second_cluster: bool) {
+        self.note(|it| {
+            let manager = it.manager.get_or_insert_default();
+            (manager.foreign, manager.is_second_cluster) = (why, is_second_cluster);
+        });
+    }
+
     /// Records which of the alerts that last only as long as their causes are due now. It is public for `nodeseal-raft`.
     #[doc(hidden)]
     pub fn note_lasting(&self, alerts: &[Option<Alert>]) {
@@ -143,12 +153,20 @@ impl NodeDir {
         let (keys, is_autolock_off) =
             (store.keyring().status(), self.would_refuse(store.keyring()));
         let (vitals, has_leaked) = (store.vitals(), store.keyring().lock_record().leaked() > 0);
+        let missing = store.missing_file();
         self.note(|record| {
             let is_same = |last: &&Look| vitals.is_busy && last.vitals.syncs == vitals.syncs;
             let moved_at =
                 record.look.as_ref().filter(is_same).map_or_else(Instant::now, |it| it.moved_at);
-            record.look =
-                Some(Look { handles, keys, vitals, is_autolock_off, has_leaked, moved_at });
+            record.look = Some(Look {
+                handles,
+                keys,
+                vitals,
+                is_autolock_off,
+                missing,
+                has_leaked,
+                moved_at,
+            });
         });
     }
 }

@@ -11,7 +11,10 @@ pub(super) enum Problem {
     NoLeader,
     EntriesRefused,
     CatchingUp,
+    SecondCluster,
     WritesStuck,
+    FileMissing,
+    ForeignRequests,
     DiskFull,
     AutolockOff,
     ProviderFailed,
@@ -27,7 +30,7 @@ pub(super) enum Problem {
 
 impl Problem {
     /// Each kind with its label, in the order of the variants.
-    pub(super) const ALL: [(Self, &str); 20] = [
+    pub(super) const ALL: [(Self, &str); 23] = [
         (Self::RaftStopped, "raft_stopped"),
         (Self::WriteFailed, "write_failed"),
         (Self::Closed, "closed"),
@@ -36,7 +39,10 @@ impl Problem {
         (Self::NoLeader, "no_leader"),
         (Self::EntriesRefused, "entries_refused"),
         (Self::CatchingUp, "catching_up"),
+        (Self::SecondCluster, "second_cluster"),
         (Self::WritesStuck, "writes_stuck"),
+        (Self::FileMissing, "file_missing"),
+        (Self::ForeignRequests, "foreign_requests"),
         (Self::DiskFull, "disk_full"),
         (Self::AutolockOff, "autolock_off"),
         (Self::ProviderFailed, "provider_failed"),

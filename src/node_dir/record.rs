@@ -1,6 +1,7 @@
 //! What the timers and the manager have last seen of a node, and the problems that follow from it.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use super::alert::Alert;
@@ -14,9 +15,13 @@ const STALLED: &str = "raft has not answered for five seconds, or the disk for 3
      declaring a leak";
 const NO_LEADER: &str = "this node hears from no leader, or leads without a majority: start and unlock a \
      majority of the nodes, and check the network, that this node is a member, and that its directory is no \
-     older copy";
+     older copy; if it has a new address, record that with the order `move`";
 const CATCHING_UP: &str = "this node has not yet applied what the cluster had committed at its start: wait, and \
-     check that it can reach the leader";
+     check that it can reach the leader; if the leader has a new address, record that with the order `move`";
+const SECOND_CLUSTER: &str = "this node is its cluster's only member, but another cluster calls it as one of its own: if \
+     its directory was lost and founded again, stop it, remove it from that cluster, and let it join under a new raft id";
+const FILE_MISSING: &str = "is missing, so the next start would fail: before any restart, make a backup, and then \
+     put the file back or replace the node";
 const DISK_FULL: &str = "the latest write found the disk full: free some space";
 const WRITE_FAILED: &str = "the log or the key file cannot be written after a failure: check the disk, \
      and restart the node";
@@ -52,6 +57,8 @@ pub(super) struct Look {
     pub(super) keys: Status,
     pub(super) vitals: Vitals,
     pub(super) is_autolock_off: bool,
+    /// A file that the next start would miss.
+    pub(super) missing: Option<PathBuf>,
     /// The key file has followed a leak, at any time.
     pub(super) has_leaked: bool,
     /// The last look at which the log was not waiting for the disk.
@@ -68,6 +75,9 @@ pub(super) struct ManagerLook {
     pub(super) is_catching_up: bool,
     pub(super) members: Option<usize>,
     pub(super) has_open_leak: bool,
+    /// Why the node has lately refused a request of another cluster.
+    pub(super) foreign: Option<String>,
+    pub(super) is_second_cluster: bool,
 }
 
 impl Test {
@@ -170,17 +180,28 @@ impl Record {
             (open.is_some() && is_stalled, Problem::Stalled, STALLED),
             (is_running && leader.is_some_and(|(_, has)| !has), Problem::NoLeader, NO_LEADER),
             (is_running && is_catching_up, Problem::CatchingUp, CATCHING_UP),
+            (
+                open.and(manager).is_some_and(|it| it.is_second_cluster),
+                Problem::SecondCluster,
+                SECOND_CLUSTER,
+            ),
             (open.is_some_and(|look| look.vitals.is_full), Problem::DiskFull, DISK_FULL),
         ];
         let states = states.into_iter().filter(|it| it.0).map(|(_, kind, why)| (kind, why.into()));
         let lock = open.filter(|look| look.is_autolock_off);
         let lock = lock.map(|_| (Problem::AutolockOff, Alert::Unlocked.to_string()));
+        let missing = open.and_then(|look| look.missing.as_ref());
+        let missing =
+            missing.map(|it| (Problem::FileMissing, format!("{} {FILE_MISSING}", it.display())));
+        let foreign = open.and(manager).and_then(|it| it.foreign.clone());
         let failures = self.failures.iter().map(|(kind, why)| (*kind, why.clone()));
         let pending = self.pending().into_iter().flatten();
         let enroll = open.and(manager).and_then(|it| it.enroll.clone());
         let mut all = Vec::from_iter(
             states
                 .chain(lock)
+                .chain(missing)
+                .chain(foreign.map(|why| (Problem::ForeignRequests, why)))
                 .chain(failures.filter(|(kind, _)| open.is_some() || kind.needs_restart()))
                 .chain(self.providers().filter_map(|(_, test)| test.problem))
                 .chain(pending.map(|action| (Problem::ActionPending, action)))

@@ -350,3 +350,34 @@ fn a_start_that_still_waits_does_not_call_a_running_node_locked() {
     assert!(matches!(dir.unlock(None, || false), Err(WayError::Gone(_))));
     assert!(problems(&dir).is_empty());
 }
+
+#[test]
+fn a_file_without_which_the_next_start_fails_is_a_problem_and_is_not_written_again() {
+    use crate::fs::Fs;
+
+    for (suffixes, is_needed) in [
+        (&["node.keys"][..], true),
+        (&["node.keys.spare"], false),
+        (&[".snap", ".snap.spare"], true),
+        (&[".snap"], false),
+        (&[".wal"], true),
+        (&["high-water"], true),
+    ] {
+        let machine = Machine::empty().made();
+        let dir = NodeDir { tick: FAST, ..machine.bare() }.rotate_after(None);
+        let store = start(&dir, Some(1)).unwrap();
+        append(&store, 3);
+        let snapshot = store.write_snapshot().unwrap().finish(LogId::new(1, Era::term(1)), b"");
+        store.install(snapshot.unwrap(), Change::new()).unwrap();
+        let is_named =
+            |path: &PathBuf| suffixes.iter().any(|it| path.to_string_lossy().ends_with(it));
+        let named = || Vec::from_iter(machine.disk.paths().into_iter().filter(is_named));
+        assert!(named().len() >= suffixes.len());
+        named().iter().for_each(|path| machine.disk.remove(path).unwrap());
+        assert_eq!(store.missing_file().is_some(), is_needed, "{suffixes:?}");
+        assert_eq!(with(&dir, if is_needed { &["file_missing"] } else { &[] }), READY);
+        assert!(named().is_empty());
+        let restarted = NodeDir { fs: Arc::new(machine.disk.after_kill()), ..machine.bare() };
+        assert_eq!(start(&restarted, Some(1)).is_err(), is_needed, "{suffixes:?}");
+    }
+}
