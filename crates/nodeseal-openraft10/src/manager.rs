@@ -22,7 +22,11 @@ use crate::{Snapshots, StateMachine};
 
 #[cfg(feature = "network")]
 mod ask;
+#[cfg(feature = "network")]
+mod change;
 mod engine;
+#[cfg(feature = "network")]
+mod lead;
 #[cfg(feature = "network")]
 mod members;
 mod node;
@@ -30,8 +34,6 @@ mod node;
 mod operate;
 #[cfg(feature = "network")]
 mod providers;
-#[cfg(feature = "network")]
-mod remove;
 #[cfg(feature = "network")]
 mod serve;
 #[cfg(feature = "network")]
@@ -43,7 +45,7 @@ use engine::Openraft;
 pub use engine::{ClusterTypes, Forward, write_as_leader};
 pub use node::config;
 #[cfg(feature = "network")]
-pub use {remove::Removal, submit::SubmitError};
+pub use {members::Removal, submit::SubmitError};
 
 /// A manager of a cluster: openraft on a node's store, with the cluster's secrets as its state
 /// machine. Clones are handles to the same instance.

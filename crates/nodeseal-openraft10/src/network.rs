@@ -31,7 +31,6 @@ use pool::Pool;
 pub(crate) use server::Server;
 pub use transport::Transport;
 
-use crate::peer::PeerClient;
 use crate::{Forward, Types};
 
 /// openraft's network on your [`Transport`], for [`Manager::open_with`](crate::Manager::open_with) or [`Manager::open`](crate::Manager::open). The other
@@ -101,7 +100,7 @@ impl<C: Types, T: Transport<C>> Forward<C> for Network<T> {
 
     fn for_node(self, context: NetworkContext) -> Self {
         let pool = Pool::<C, T>::new(Arc::clone(&self.transport), context.node_view().clone());
-        context.bind(Box::new(Arc::new(pool) as Arc<dyn PeerClient<C>>));
+        context.set_client(Arc::new(pool));
         Self { context: Some(context), ..self }
     }
 }

@@ -2,19 +2,23 @@
 //!
 //! Nodes of two releases talk during an upgrade, so add variants only at the end, and change none.
 
+use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use futures_util::future::BoxFuture;
 use nodeseal::NodeDir;
 use nodeseal::secret::SecretBytes;
+use nodeseal_raft::membership::{About, MemberRefusal, Process};
 use nodeseal_raft::one_line;
+use nodeseal_raft::peer_client::{PeerClient, PeerError};
 use openraft::RaftTypeConfig;
 use serde::{Deserialize, Serialize};
 
-use crate::member_error::MemberRefusal;
 use crate::replies::Replies;
+
+/// The text with which every release declines a request that it cannot read. Never change it.
+pub(crate) const TOO_NEW: &str = "the errand needs a later version of nodeseal";
 
 /// A node's raft id and address.
 pub(crate) type Member<C> = (<C as RaftTypeConfig>::NodeId, <C as RaftTypeConfig>::Node);
@@ -27,7 +31,7 @@ pub(crate) enum PeerRequest<N> {
     Write,
     /// Asks the leader for one change of the members, if they are still those of the entry at `seen`. So a request that
     /// arrives late undoes nothing.
-    Change { step: Step<N>, seen: Option<u64> },
+    Change { edit: Edit<N>, seen: Option<u64> },
     /// Asks a node about itself. It answers once it has applied this index, or after a short wait.
     About(Option<u64>),
     /// Asks a node to call the member with this [address](nodeseal_raft::address).
@@ -38,6 +42,8 @@ pub(crate) enum PeerRequest<N> {
     Status(Option<u64>),
     /// Asks a node to do its part of an order for providers.
     Provide(ProviderOrder),
+    /// Asks which process answers as the node, and how far its log goes.
+    Identify,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -70,13 +76,15 @@ pub(crate) enum Provided {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) enum Step<N> {
+pub(crate) enum Edit<N> {
     /// Adds the learner with this address.
     Learn(Vec<u8>),
     Promote(N),
-    /// Gives a member this address.
+    /// Gives a member this address. A node sends it only to a leader of version 0.3.
     Move(Vec<u8>),
     Leave(N),
+    /// Like `Move`, unless the node at that address is a copy of the member.
+    CheckedMove(Vec<u8>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -95,41 +103,31 @@ pub(crate) enum Answer {
     /// A `NodeStatus` in JSON, so that it can gain fields.
     Status(String),
     Provided(Provided),
+    Process(Process),
+    /// Like `Index`, for an [`Edit::CheckedMove`]. A member of version 0.3 cannot be checked.
+    Moved {
+        index: u64,
+        is_checked: bool,
+    },
 }
 
 impl Answer {
     /// Returns the error for an answer that the caller did not hope for.
-    pub(crate) fn into_error(self) -> io::Error {
-        match self {
-            Self::Declined(why) => io::Error::other(one_line(&why)),
-            _ => io::Error::new(io::ErrorKind::InvalidData, "the answer does not fit the request"),
-        }
+    pub(crate) fn into_error(self) -> PeerError {
+        PeerError::Failed(match self {
+            Self::Declined(why) => one_line(&why),
+            _ => "the answer does not fit the request".to_owned(),
+        })
     }
-}
 
-#[derive(Serialize, Deserialize)]
-pub(crate) struct About {
-    pub(crate) name: String,
-    /// The version of the lock record that the node's key file follows.
-    pub(crate) lock_version: u64,
-    /// The node has a log, but knows no cluster.
-    pub(crate) has_other_log: bool,
-    pub(crate) has_applied: bool,
-}
+    pub(crate) fn into_done(self) -> Result<(), PeerError> {
+        if let Self::Done = self { Ok(()) } else { Err(self.into_error()) }
+    }
 
-/// The adapter's network, without the type of its transport. A node of an earlier release is an error of the kind `Unsupported`,
-/// one that gives no reply is `NotConnected`, and [`removed`] is `PermissionDenied`.
-pub(crate) trait PeerClient<C: RaftTypeConfig>: Send + Sync {
-    /// Returns `true` if the node stamps its requests.
-    fn probe(&self, to: Member<C>) -> BoxFuture<'_, io::Result<bool>>;
-
-    /// Carries a request, which may arrive twice. With `is_sent`, it arrives at most once, and not before that is set.
-    fn carry<'a>(
-        &'a self,
-        to: Member<C>,
-        request: &'a [&'a [u8]],
-        is_sent: Option<&'a AtomicBool>,
-    ) -> BoxFuture<'a, io::Result<Vec<u8>>>;
+    /// Returns `true` if the request has changed nothing.
+    pub(crate) const fn is_without_effect(&self) -> bool {
+        matches!(self, Self::Later | Self::Changed(_) | Self::Refused(_))
+    }
 }
 
 /// A manager as the receiver of requests, without its types.
@@ -148,12 +146,15 @@ pub(crate) trait PeerHandler: Send + Sync {
 /// What a manager needs to send requests and to serve them.
 pub(crate) struct Peers<C: RaftTypeConfig> {
     /// It is missing on a hand-written network.
-    pub(crate) client: Option<Arc<dyn PeerClient<C>>>,
-    /// A clone of the manager, which has no handler of its own.
+    pub(crate) client: Option<Arc<dyn PeerClient>>,
+    /// A clone of the manager, which serves the requests. This field is `None` in that clone, or the manager would keep itself
+    /// alive.
     pub(crate) handler: Option<Arc<dyn PeerHandler>>,
     pub(crate) replies: Replies<C::R>,
     /// It is missing without the maintenance.
     pub(crate) dir: Option<NodeDir>,
+    /// A random number, which tells this start of the node from that of a copy.
+    pub(crate) instance: u64,
 }
 
 impl<C: RaftTypeConfig> Clone for Peers<C> {
@@ -163,17 +164,24 @@ impl<C: RaftTypeConfig> Clone for Peers<C> {
             handler: self.handler.clone(),
             replies: self.replies.clone(),
             dir: self.dir.clone(),
+            instance: self.instance,
         }
     }
 }
 
 impl<C: RaftTypeConfig> Default for Peers<C> {
     fn default() -> Self {
-        Self { client: None, handler: None, replies: Replies::default(), dir: None }
+        Self {
+            client: None,
+            handler: None,
+            replies: Replies::default(),
+            dir: None,
+            instance: new_id(),
+        }
     }
 }
 
-/// Returns the refusal of a former member. Its caller knows it by the text, so never change that.
-pub(crate) fn removed() -> io::Error {
-    io::Error::new(io::ErrorKind::PermissionDenied, "the calling node was removed from the cluster")
+/// Returns a number that no other call or node has, from this process or another.
+pub(crate) fn new_id() -> u64 {
+    RandomState::new().hash_one(())
 }

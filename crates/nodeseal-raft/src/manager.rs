@@ -29,9 +29,10 @@ pub use consensus::{Consensus, Written};
 pub use consensus::{Marks, Progress, Terms, silence_limit};
 pub use error::ManagerError;
 #[doc(hidden)]
-pub use members::{Members, stand_in};
+pub use members::Members;
 
 use crate::machine::{AsyncReplica, ClusterCommand, ClusterOutcome};
+use crate::peer_client::PeerError;
 
 /// The default of [`Manager::with_deadline`]: many elections, or a large snapshot.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -101,13 +102,20 @@ impl<E> Manager<E> {
     /// Sets how long a call waits for a command before it fails with [`ManagerError::OutcomeUnknown`]. The default is a
     /// minute.
     ///
-    /// The outcome never arrives on a node that was removed from the cluster, or if a snapshot replaced the entry.
+    /// The outcome never arrives on a node that is removed from the cluster meanwhile, or if a snapshot replaced the entry.
     /// Only [`Manager::maintain`] does not count the time without a leader, because a node may start long before the others are
     /// unlocked.
     #[must_use]
     pub const fn with_deadline(mut self, deadline: Duration) -> Self {
         self.deadline = deadline;
         self
+    }
+
+    /// Returns that setting. It is public for the adapters.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn deadline(&self) -> Duration {
+        self.deadline
     }
 
     /// Returns the engine.
@@ -158,6 +166,18 @@ impl<E: Consensus> Manager<E> {
     pub async fn await_readers(&self) {
         for _ in (0..READER_PAUSES).take_while(|_| self.replica.has_readers()) {
             self.engine.sleep(PAUSE).await;
+        }
+    }
+
+    /// Fails if this node has applied its own removal, as a leader does. It then knows no leader that would tell it. It is public
+    /// for the adapters.
+    #[doc(hidden)]
+    pub fn check_membership(&self) -> Result<(), PeerError> {
+        // A node is recorded only after it has become a member, so one that is still to join is not.
+        let is_recorded = |id| self.replica.view().has_used(id);
+        match self.engine.is_outside() && self.replica.node_view().id().is_some_and(is_recorded) {
+            true => Err(PeerError::Removed),
+            false => Ok(()),
         }
     }
 
@@ -364,6 +384,7 @@ impl<E: Consensus> Manager<E> {
             return Err(ManagerError::Migrating);
         }
         loop {
+            self.check_membership().map_err(io::Error::from)?;
             // Boxed, or the engine's futures would bring a caller's close to the compiler's recursion limit.
             match self.in_time(Box::pin(self.attempt(command.clone(), again))).await? {
                 Some(written) => return Ok(written),

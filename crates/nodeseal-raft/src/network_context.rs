@@ -1,27 +1,32 @@
 //! What an adapter's network needs of a node: entries travel as its log stores them.
 
-use core::any::Any;
 use core::fmt;
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::time::{Duration, Instant};
 
 use nodeseal::secret::SecretBytes;
 
 use crate::format::{Encoding, Entry, FormatError, SnapshotMeta, TypeCheck};
 use crate::node_record::NodeRecord;
 use crate::node_view::NodeView;
+use crate::peer_client::PeerClient;
 use crate::threads::{Budget, Signals, Threads};
 use crate::{Data, NodeId};
 
 /// The most characters that are kept of a text that another node or a transport has written.
 const FAILURE: usize = 300;
+/// The time for which a request of another cluster counts. A node that keeps calling pauses for less.
+const FOREIGN: Duration = Duration::from_secs(10);
 
 /// What a network has told its node.
 #[derive(Default)]
 pub(crate) struct NetworkNews {
-    /// What the adapter's own network has left when it took the context.
-    bound: Mutex<Option<Box<dyn Any + Send>>>,
+    /// The latest request of another cluster, and why it was refused.
+    foreign: Mutex<Option<(Instant, String)>>,
+    /// The latest of those whose sender knows this node's raft id as a member's.
+    claimed: Mutex<Option<Instant>>,
     refused_request: Mutex<Option<String>>,
     refusal: Mutex<Option<FormatError>>,
     failures: Mutex<BTreeMap<String, String>>,
@@ -31,6 +36,13 @@ impl NetworkNews {
     /// Returns why this node has refused a request, if it has since the last call.
     pub(crate) fn take_refused_request(&self) -> Option<String> {
         locked(&self.refused_request).take()
+    }
+
+    /// Returns why this node has lately refused a request of another cluster, and whether one has taken it for a member.
+    pub(crate) fn foreign(&self) -> (Option<String>, bool) {
+        let latest = locked(&self.foreign).clone().filter(|(at, _)| at.elapsed() < FOREIGN);
+        let is_claimed = locked(&self.claimed).is_some_and(|at| at.elapsed() < FOREIGN);
+        (latest.map(|(_, why)| why), is_claimed)
     }
 
     /// Returns the cause for which this node has refused the latest entries that it was sent.
@@ -55,6 +67,7 @@ pub struct NetworkContext {
     budget: Option<Arc<Budget>>,
     news: Arc<NetworkNews>,
     node_view: NodeView,
+    client: Arc<OnceLock<Arc<dyn PeerClient>>>,
 }
 
 /// These calls are public for the adapters.
@@ -72,6 +85,7 @@ impl NetworkContext {
             budget: Some(Arc::clone(threads.budget())),
             news,
             node_view,
+            client: Arc::default(),
         })
     }
 
@@ -86,6 +100,7 @@ impl NetworkContext {
             budget: None,
             news,
             node_view,
+            client: Arc::default(),
         }
     }
 
@@ -95,16 +110,25 @@ impl NetworkContext {
         &self.node_view
     }
 
-    /// Records that the node runs on the adapter's own network, and leaves a `part` of that for the node's start. So a type that
-    /// wraps the network has nothing further to pass on.
-    pub fn bind(&self, part: Box<dyn Any + Send>) {
-        *locked(&self.news.bound) = Some(part);
+    /// Records that the node runs on the adapter's own network, which carries the manager's requests too. So a type that wraps
+    /// the network has nothing further to pass on.
+    pub fn set_client(&self, client: Arc<dyn PeerClient>) {
+        self.client.get_or_init(|| client);
     }
 
-    /// Takes what [`NetworkContext::bind`] has left.
+    /// Returns that client. A hand-written network sets none.
     #[must_use]
-    pub fn take_bound(&self) -> Option<Box<dyn Any + Send>> {
-        locked(&self.news.bound).take()
+    pub fn client(&self) -> Option<Arc<dyn PeerClient>> {
+        self.client.get().cloned()
+    }
+
+    /// Records a request of another cluster, for the node's health. `is_claimed` is `true` if its sender knows this node's raft id
+    /// as a member's.
+    pub fn note_foreign_request(&self, why: &str, is_claimed: bool) {
+        *locked(&self.news.foreign) = Some((Instant::now(), one_line(why)));
+        if is_claimed {
+            *locked(&self.news.claimed) = Some(Instant::now());
+        }
     }
 
     /// Records why this node has refused a request, for an alert.

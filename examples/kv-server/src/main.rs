@@ -114,7 +114,7 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
             server::run(dir, id, listen, http, with_key || !vault.is_set()).await
         }
         Command::Add { node } => order(Order::Add(node.id, node.address)).await.map(drop),
-        Command::Move { node } => order(Order::Move(node.id, node.address)).await.map(drop),
+        Command::Move { node } => show(order(Order::Move(node.id, node.address)).await?),
         Command::Remove { id } => {
             order(Order::Remove(id)).await?;
             // Or a list of nodes that still has it would get it the next unlock key.
@@ -129,7 +129,7 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
             order(Order::Confirm(Secret::unlock_key(&it)?)).await.map(drop)
         }
         Command::Leak { new_key_file: it } => {
-            order(Order::Leak(Secret::unlock_key(&it)?)).await.map(drop)
+            show(order(Order::Leak(Secret::unlock_key(&it)?)).await?)
         }
         Command::DropRecovery { key_file: it } => {
             order(Order::DropRecovery(Secret::unlock_key(&it)?)).await.map(drop)
@@ -188,7 +188,7 @@ fn show(answer: Answer) -> Result {
     let Answer::Text(text) = answer else {
         return Err("the node has not answered with a text".into());
     };
-    Ok(writeln!(stdout(), "{text}")?)
+    Ok(text.lines().try_for_each(|line| writeln!(stdout(), "{line}"))?)
 }
 
 /// Prints each node's answer. It fails if one gives none, or needs a restart.

@@ -67,7 +67,7 @@ pub(crate) enum Answer {
 pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option<Answer>> {
     let (manager, text) = (&node.manager, |text: String| Ok(Some(Answer::Text(text))));
     let give = async |order| manager.operate(by, order).await.outcome;
-    let give_all = async |order| for_vault(&manager.operate(by, order).await).and_then(text);
+    let give_all = async |order| results(&manager.operate(by, order).await).and_then(text);
     let revoke = |name, before| node.submit(Command::Revoke([(name, before)].into()));
     match order {
         Order::Status => {
@@ -116,7 +116,7 @@ pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option
         _ if !node.dir.health().is_ready() => return Ok(None),
         Order::Rotate(key) => drop(give(ClusterOrder::Rotate { new_key: key.0.into() }).await?),
         Order::Confirm(key) => drop(give(ClusterOrder::Confirm { new_key: key.0.into() }).await?),
-        Order::Leak(key) => drop(give(ClusterOrder::Leak { new_key: key.0.into() }).await?),
+        Order::Leak(key) => return give_all(ClusterOrder::Leak { new_key: key.0.into() }).await,
         Order::EnrollRecovery { card, key } => drop(
             give(ClusterOrder::EnrollRecovery { card: card.0.into(), key: key.0.into() }).await?,
         ),
@@ -155,7 +155,7 @@ pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option
             drop(give(ClusterOrder::Add { id: id.to_string(), address }).await?)
         }
         Order::Move(id, address) => {
-            drop(give(ClusterOrder::Move { id: id.to_string(), address }).await?)
+            return give_all(ClusterOrder::Move { id: id.to_string(), address }).await;
         }
         // It could not revoke itself afterward.
         Order::Remove(id) if id == node.id => return Ok(None),
@@ -189,8 +189,8 @@ pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option
     text(String::new())
 }
 
-/// Returns what an order for Vault has done on each node, and what it leaves to the operator.
-fn for_vault(report: &Report) -> Result<String> {
+/// Returns what an order has done on each node, and what it leaves to the operator.
+fn results(report: &Report) -> Result<String> {
     let results = report.nodes.iter().filter_map(|node| match node.result.as_ref()? {
         Ok(done) => Some(format!("node {}: {}", node.id, done.escape_debug())),
         Err(why) => Some(format!("node {} has failed: {}", node.id, why.escape_debug())),
@@ -199,7 +199,7 @@ fn for_vault(report: &Report) -> Result<String> {
     let lines = Vec::from_iter(results.chain(advice)).join("\n");
     match &report.outcome {
         Ok(_) => Ok(lines),
-        Err(failure) => Err(format!("{failure}\n{lines}").into()),
+        Err(failure) => Err(format!("{failure}\n{lines}").trim_end().into()),
     }
 }
 

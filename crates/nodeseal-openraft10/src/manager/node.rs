@@ -169,14 +169,14 @@ where
         config.enable_pre_vote.get_or_insert(true);
         let context = replica.network_context()?;
         let (network, node_view) = (network.for_node(context.clone()), context.node_view());
-        let bound = context.take_bound();
+        let client = context.client();
         node_view.record().check(&id.to_string())?;
-        if bound.is_some() || !node_view.record().clusters.is_empty() {
+        if client.is_some() || !node_view.record().clusters.is_empty() {
             node_view.begin(id.to_string());
         }
         // A leader without a majority must fall silent, or a follower that hears it lets nobody else be elected. That cancels
         // a snapshot's transfer, which only our network resumes. Without heartbeats, every idle leader would fall silent.
-        if bound.is_some() && config.enable_heartbeat && config.enable_tick {
+        if client.is_some() && config.enable_heartbeat && config.enable_tick {
             let least = config.election_timeout_max.saturating_mul(2);
             config.quorum_loss_probe_interval.get_or_insert(least);
         }
@@ -184,7 +184,7 @@ where
         let raft = raft.map_err(io::Error::other)?;
         let manager = Self::bare(raft.clone(), replica, network);
         #[cfg(feature = "network")]
-        let manager = manager.seated(bound, dir).await?;
+        let manager = manager.connected(client, dir).await?;
         let mut manager = manager;
         let shut_down = async move { drop(raft.shutdown().await) };
         drop(C::spawn(manager.shared.maintenance(dir.clone(), shut_down)));

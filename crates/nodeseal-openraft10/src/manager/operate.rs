@@ -4,15 +4,17 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use nodeseal::UnlockKey;
-use nodeseal::cluster::{KeyIntent, KeyRefusal};
+use nodeseal::cluster::KeyIntent;
 use nodeseal::id::NodeId;
 use nodeseal::key::{RecoveryCard, SavedKey};
 use nodeseal::secret::SecretBytes;
 use nodeseal_raft::manager::ManagerError;
+use nodeseal_raft::membership::Goal;
 use openraft::storage::RaftStateMachine;
 
+use super::change::Run;
+use super::survey::REMOVED;
 use super::{ClusterTypes, Forward, Manager, Removal};
-use crate::MemberError;
 use crate::order::{
     Action, Failure, Order, Report, SavedBackup, Secret, Success, check_text, parse_id, parse_node,
 };
@@ -20,6 +22,8 @@ use crate::peer::Provision;
 
 /// The most bytes of an operator's name, as for every requester.
 const MAX_BY: usize = 255;
+const UNCHECKED: &str = "the check for a second copy was skipped, because a node runs version 0.3: make sure that no \
+     other process runs as this member, and erase its old directory";
 
 impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     /// Carries out an operator's order, on any node. `by` names the operator for the audit files, in up to 255 bytes.
@@ -99,12 +103,22 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         if by.len() > MAX_BY {
             return Err(Failure::invalid("the operator's name has over 255 bytes"));
         }
+        let is_for_members = matches!(
+            order,
+            Order::Invite { .. } | Order::Add { .. } | Order::Move { .. } | Order::Remove { .. }
+        );
+        if !is_for_members && !matches!(order, Order::Status | Order::BackupAlone { .. }) {
+            self.begin_order().await?;
+        }
         match order {
             Order::Status => return Ok(Success::Shown),
             Order::Invite { id } => return Ok(Success::Invited(self.invite(parse_id(id)?).await?)),
             Order::Add { id, address } => self.add(by, parse_id(id)?, parse_node(address)?).await?,
             Order::Move { id, address } => {
-                self.move_to(parse_id(id)?, parse_node(address)?).await?
+                let run = Run::new(by, parse_id(id)?, Some(parse_node(address)?));
+                if self.reach_goal(Goal::Move, run).await?.is_unchecked {
+                    advice.push(Action::new(UNCHECKED, None));
+                }
             }
             Order::Remove { id, new_key, name, never_run } => {
                 let (id, key) =
@@ -133,9 +147,9 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             }
             Order::Leak { new_key } => {
                 let key = new_key.unlock_key()?;
-                advice.extend(self.repetition(&key).await?);
-                let declared = self.apply(by, KeyIntent::leak(&key)).await;
-                self.finish_leak(by, &key, declared, advice).await?;
+                let is_repetition = self.has_key(&key);
+                self.apply(by, KeyIntent::leak(&key)).await?;
+                advice.extend(after_leak(is_repetition));
             }
             Order::EnrollRecovery { card, key } => {
                 let card = RecoveryCard::from_saved(card.expose()).map_err(|error| {
@@ -157,8 +171,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             }
             Order::Check => self.provide(by, Provision::Check, None, advice, results).await?,
             Order::Backup { path } => {
-                let info =
-                    self.backup(self.checked(path).await?).await.map_err(with_order_names)?;
+                let info = self.backup(self.checked(path).await?).await?;
                 let exposed =
                     "an exposed key opens this backup: back up again when no action is pending";
                 advice.extend(info.exposed.then(|| Action::new(exposed, Some("backup PATH"))));
@@ -171,7 +184,6 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
                 return Ok(self.saved(path, info.term, info.index));
             }
             Order::NextIncarnation => {
-                self.barrier().await?;
                 let next = self.view().next_incarnation();
                 self.propose(by, next.map_err(|error| ManagerError::from(io::Error::from(error)))?)
                     .await?;
@@ -180,9 +192,24 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         Ok(Success::Done)
     }
 
-    async fn apply(&self, by: &str, intent: KeyIntent) -> Result<(), ManagerError> {
-        // The survey finds the payloads that do not open, whichever node re-seals them.
-        Box::pin(self.change_keys(by, &intent)).await.map(drop)
+    /// Catches up, so that an order fails at once on a node that was removed, and a timeout names its cause.
+    async fn begin_order(&self) -> Result<(), Failure> {
+        self.barrier().await.map_err(|error| match error {
+            ManagerError::Failed(why) if why.kind() == io::ErrorKind::PermissionDenied => {
+                Failure::Refused(REMOVED.to_owned())
+            }
+            error => error.into(),
+        })
+    }
+
+    async fn apply(&self, by: &str, intent: KeyIntent) -> Result<(), Failure> {
+        let mut has_begun = false;
+        match self.shared.change_keys_noting(by, &intent, &mut has_begun).await {
+            // The survey finds the payloads that do not open, whichever node re-seals them.
+            Ok(_) => Ok(()),
+            Err(error) if has_begun => Err(Failure::from(error).after_a_step()),
+            Err(error) => Err(error.into()),
+        }
     }
 
     async fn remove_with(
@@ -193,60 +220,23 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         key: Option<&UnlockKey>,
         advice: &mut Vec<Action>,
     ) -> Result<(), Failure> {
-        if let Some(key) = key {
-            advice.extend(self.repetition(key).await?);
-        }
-        let removed = Box::pin(self.remove(by, id.clone(), removal)).await.map(drop);
         let Some(key) = key else {
-            removed?;
+            self.remove(by, id.clone(), removal).await?;
             let text = format!(
                 "stop node {id}, and erase its disk; if somebody may still read that, declare a leak"
             );
             advice.push(Action::new(text, Some("leak NEW_KEY")));
             return Ok(());
         };
-        let declared = match removed {
-            // An eviction deletes the node's record last, so one that is left shows that this is no repetition.
-            Err(MemberError::Unfinished(error)) if !self.has_record(&id) => Err(error),
-            removed => Ok(removed?),
-        };
-        self.finish_leak(by, key, declared, advice).await
-    }
-
-    /// Returns the advice for a leak whose key is in use already. That order succeeds if it is a repetition.
-    async fn repetition(&self, key: &UnlockKey) -> Result<Option<Action>, ManagerError> {
-        self.barrier().await?;
-        let text = "this key was in use before this order, so no further leak is declared; for that, make another new key";
-        let is_in_use = self.view().lock_record().is_some_and(|it| it.is_for(key));
-        Ok(is_in_use.then(|| Action::new(text, None)))
-    }
-
-    /// Removes the recovery key, which still opens the nodes after the leak that was `declared` with `key`.
-    async fn finish_leak(
-        &self,
-        by: &str,
-        key: &UnlockKey,
-        declared: Result<(), ManagerError>,
-        advice: &mut Vec<Action>,
-    ) -> Result<(), Failure> {
-        let record = self.view().lock_record().cloned();
-        // One record follows the leak's, and it has added no key: it has removed the recovery key.
-        let is_repeated = record.as_ref().is_some_and(|it| {
-            it.leaked() != 0
-                && it.version() == it.leaked() + 1
-                && it.is_for(key)
-                && !it.has_pending()
-                && !it.has_recovery()
-        });
-        match declared {
-            Err(ManagerError::Keys(KeyRefusal::KeyInUse)) if is_repeated => {}
-            declared => declared?,
-        }
-        self.apply(by, KeyIntent::drop_recovery(key)).await?;
-        let text = "keep the old unlock key, for the nodes that are down and for earlier backups; when no action is \
-                    pending, change the secrets that an attacker could read, and make a new backup";
-        advice.push(Action::new(text, None));
+        self.begin_order().await?;
+        let is_repetition = self.has_key(key);
+        self.remove(by, id, removal).await?;
+        advice.extend(after_leak(is_repetition));
         Ok(())
+    }
+
+    fn has_key(&self, key: &UnlockKey) -> bool {
+        self.view().lock_record().is_some_and(|it| it.is_for(key))
     }
 
     /// Checks the path of a backup. The operator does not know the node's working directory.
@@ -269,14 +259,17 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     }
 }
 
-/// The errors of `backup` name a call, where the operator needs an order.
-fn with_order_names(error: ManagerError) -> Failure {
-    match error.into() {
-        Failure::Unfinished(why) => {
-            Failure::Unfinished(why.replace("`backup_alone`", "`backup-alone`"))
-        }
-        failure => failure,
-    }
+/// Returns the advice for a leak that has succeeded. With a key that was in use before, it was a repetition.
+fn after_leak(is_repetition: bool) -> impl Iterator<Item = Action> {
+    let nothing_new = "this order has repeated the last leak, and has declared nothing new: for a further leak, make \
+                       another new key";
+    let next = "keep the old unlock key, for the nodes that are down and for earlier backups; when no action is \
+                pending, change the secrets that an attacker could read, and make a new backup";
+    is_repetition
+        .then_some(nothing_new)
+        .into_iter()
+        .chain([next])
+        .map(|text| Action::new(text, None))
 }
 
 fn other_files(kept: &[PathBuf], temporary: &[PathBuf]) -> Vec<Action> {

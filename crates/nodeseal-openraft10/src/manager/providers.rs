@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use nodeseal::UnlockKey;
 use nodeseal::cluster::KeyRefusal;
 use nodeseal_raft::manager::{Consensus, ManagerError};
+use openraft::LogIdOptionExt;
 use openraft::storage::RaftStateMachine;
 
 use super::{ClusterTypes, Forward, Manager};
@@ -15,6 +16,7 @@ use crate::peer::{Answer, Member, PeerRequest, Provided, ProviderOrder, Provisio
 
 impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     /// Lets all members do `provision`, and puts what each has done into `results`. `key` must be the current unlock key.
+    /// This node must have caught up, or it would miss a member, or take an old key.
     pub(super) async fn provide(
         &self,
         by: &str,
@@ -23,8 +25,8 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         advice: &mut Vec<Action>,
         results: &mut Vec<(String, Result<String, String>)>,
     ) -> Result<(), Failure> {
-        // A node that is behind would miss a member, or take an old key.
-        let index = self.shared.in_time(async { Ok(Box::pin(self.catch_up()).await?) }).await?;
+        self.client().map_err(|error| Failure::Refused(error.to_string()))?;
+        let index = self.metrics().last_applied.index().unwrap_or(0);
         let view = self.view();
         let record = view.lock_record();
         if key.is_some_and(|key| !record.is_some_and(|it| it.is_for(key))) {
@@ -69,9 +71,9 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             }
             // At most once, or a repeated request could bring back a slot that was removed since.
             let (request, is_sent) = (PeerRequest::Provide(order.clone()), AtomicBool::new(false));
-            match self.carry(to, &request, &[], Some(&is_sent)).await? {
+            match self.send(to, &request, &[], Some(&is_sent)).await? {
                 Answer::Provided(done) => Ok(done),
-                other => Err(other.into_error()),
+                other => Err(other.into_error().into()),
             }
         };
         let done = Box::pin(done);

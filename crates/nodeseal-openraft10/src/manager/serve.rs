@@ -1,6 +1,5 @@
 //! Serving other managers' requests.
 
-use core::any::Any;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -12,28 +11,27 @@ use nodeseal::NodeDir;
 use nodeseal::secret::SecretBytes;
 use nodeseal_raft::address;
 use nodeseal_raft::manager::Consensus;
-use openraft::errors::{ClientWriteError, RaftError};
+use nodeseal_raft::membership::{About, Process};
+use nodeseal_raft::peer_client::{PeerClient, PeerError};
 use openraft::storage::RaftStateMachine;
-use openraft::{ChangeMembers, LogIdOptionExt, Precondition, ReadPolicy};
+use openraft::type_config::alias::LogIdOf;
 
 use super::submit::Attempt;
 use super::{ClusterTypes, Forward, Manager, Removal};
-use crate::MemberError;
-use crate::peer::{About, Answer, PeerClient, PeerHandler, PeerRequest, Step, removed};
+use crate::peer::{Answer, PeerHandler, PeerRequest, TOO_NEW};
+use crate::{MemberError, Types, convert};
 
 /// The time for which [`PeerRequest::About`] waits for its entry.
 const APPLYING: Duration = Duration::from_secs(1);
 
 impl<C: ClusterTypes, F: Forward<C> + Clone + 'static, S: RaftStateMachine<C>> Manager<C, F, S> {
-    /// Takes what the adapter's network has left, and initializes the cluster of a founder.
-    pub(super) async fn seated(
+    /// Lets the manager send and serve requests, and initializes the cluster of a founder.
+    pub(super) async fn connected(
         mut self,
-        bound: Option<Box<dyn Any + Send>>,
+        client: Option<Arc<dyn PeerClient>>,
         dir: &NodeDir,
     ) -> io::Result<Self> {
-        self.peers.dir = Some(dir.clone());
-        self.peers.client =
-            bound.and_then(|it| it.downcast::<Arc<dyn PeerClient<C>>>().ok()).map(|it| *it);
+        (self.peers.client, self.peers.dir) = (client, Some(dir.clone()));
         let (raft, stored) = (self.raft(), self.node_view().record().founds.as_ref());
         // openraft's metrics are empty until it has answered once.
         let is_initialized = raft.is_initialized().await.map_err(io::Error::other)?;
@@ -65,12 +63,10 @@ impl<C: ClusterTypes, F: Forward<C> + 'static, S: RaftStateMachine<C>> PeerHandl
             };
             let answer = match postcard::take_from_bytes(bytes.expose()) {
                 Ok((request, _)) if !is_allowed(&request) => {
-                    return Err(removed());
+                    return Err(PeerError::Removed.into());
                 }
                 Ok((request, rest)) => self.attend(request, rest).await?,
-                Err(_) => {
-                    Answer::Declined("the request needs a later version of nodeseal".to_owned())
-                }
+                Err(_) => Answer::Declined(TOO_NEW.to_owned()),
             };
             postcard::to_stdvec(&answer).map_err(io::Error::other)
         })
@@ -79,9 +75,11 @@ impl<C: ClusterTypes, F: Forward<C> + 'static, S: RaftStateMachine<C>> PeerHandl
     fn has_unstamped_member(self: Arc<Self>) -> BoxFuture<'static, bool> {
         // A hand-written network cannot tell.
         let Some(client) = self.peers.client.clone() else { return Box::pin(ready(true)) };
-        let others = self.others();
+        let others = Vec::from_iter(
+            self.others().into_iter().flat_map(|(id, node)| address::encode(id, node)),
+        );
         Box::pin(async move {
-            let probes = FuturesUnordered::from_iter(others.into_iter().map(|to| client.probe(to)));
+            let probes = FuturesUnordered::from_iter(others.iter().map(|to| client.probe(to)));
             probes.any(|stamps| ready(matches!(stamps, Ok(false)))).await
         })
     }
@@ -102,14 +100,22 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
                 }
             }
             PeerRequest::About(index) => Answer::About(self.about(index).await?),
-            PeerRequest::Reach(member) => {
-                let probed = self.client()?.probe(address::decode(&member)?).await;
-                probed.map_or_else(declined, |_| Answer::Done)
+            PeerRequest::Identify => Answer::Process(self.process().await?),
+            PeerRequest::Reach(member) => match self.client()?.probe(&member).await {
+                Ok(_) => Answer::Done,
+                Err(error) => declined(error.into()),
+            },
+            // A node's own removal would be sent on.
+            PeerRequest::Remove { id, .. } if id == *self.raft().node_id() => {
+                Answer::Declined("a node does not remove itself".to_owned())
             }
             PeerRequest::Remove { by, id } => {
-                match self.remove_other(&by, &id, &Removal::default()).await {
+                match self.remove(&by, id, Removal::default()).await {
                     Ok(_) => Answer::Done,
-                    Err(MemberError::Refused(refusal)) => Answer::Refused(refusal),
+                    Err(MemberError::Refused(it)) if it.is_of_first_version() => {
+                        Answer::Refused(it)
+                    }
+                    Err(MemberError::Refused(refusal)) => Answer::Declined(refusal.to_string()),
                     Err(MemberError::Unfinished(error)) => Answer::Declined(error.to_string()),
                 }
             }
@@ -123,63 +129,14 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         })
     }
 
-    /// Does a request that only the leader can do. Fails only if this node has stopped, or cannot read the request.
-    pub(super) async fn as_leader(&self, request: &PeerRequest<C::NodeId>) -> io::Result<Answer> {
-        let read = match self.raft().ensure_linearizable(ReadPolicy::ReadIndex).await {
-            Ok(read) => read.index(),
-            Err(RaftError::APIError(_)) => return Ok(Answer::Later),
-            Err(fatal) => return Err(io::Error::other(fatal)),
-        };
-        let PeerRequest::Change { step, seen } = request else { return Ok(Answer::Index(read)) };
-        self.shared.engine().applied(read).await?;
-        self.change(step, *seen).await
-    }
-
-    /// Makes one change of the members. One that is committed already succeeds.
-    async fn change(&self, step: &Step<C::NodeId>, seen: Option<u64>) -> io::Result<Answer> {
-        let now = self.metrics();
-        let (members, at) = (now.membership_config.membership(), now.membership_config.log_id());
-        if !now.state.is_leader() || at.index() > now.last_applied.index() {
-            return Ok(Answer::Later);
-        }
-        let is_known = |id: &C::NodeId| members.get_node(id).is_some();
-        let is_voter = |id: &C::NodeId| members.voter_ids().any(|it| it == *id);
-        let changed = || Answer::Declined("the members have changed meanwhile".to_owned());
-        let edit = match step {
-            Step::Learn(member) => match address::decode(member)? {
-                (id, node) if !is_known(&id) => Some(ChangeMembers::AddNodes([(id, node)].into())),
-                (id, node) if members.get_node(&id) == Some(&node) => None,
-                _ => return Ok(changed()),
-            },
-            Step::Promote(id) if !is_known(id) => return Ok(changed()),
-            // This also ends a joint membership that an interrupted change has left.
-            Step::Promote(id) => (!is_voter(id) || members.get_joint_config().len() > 1)
-                .then(|| ChangeMembers::AddVoterIds([id.clone()].into())),
-            Step::Move(member) => match address::decode(member)? {
-                (id, node) if is_known(&id) => Some(ChangeMembers::SetNodes([(id, node)].into())),
-                _ => return Ok(changed()),
-            },
-            Step::Leave(id) if is_voter(id) => {
-                Some(ChangeMembers::RemoveVoters([id.clone()].into()))
-            }
-            Step::Leave(id) => {
-                is_known(id).then(|| ChangeMembers::RemoveNodes([id.clone()].into()))
-            }
-        };
-        let Some(edit) = edit else { return Ok(Answer::Index(at.index().unwrap_or(0))) };
-        if seen != at.index() {
-            return Ok(Answer::Changed(at.index()));
-        }
-        let same = Precondition::LastMembershipLogId { last_membership_log_id: at.clone() };
-        match self.raft().change_membership_if(edit, false, [same]).await {
-            Ok(written) => Ok(Answer::Index(written.log_id.index)),
-            Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error))) => {
-                Ok(Answer::Declined(error.to_string()))
-            }
-            // The step may be done all the same, which its repetition then finds.
-            Err(RaftError::APIError(_)) => Ok(Answer::Later),
-            Err(fatal) => Err(io::Error::other(fatal)),
-        }
+    pub(super) async fn process(&self) -> io::Result<Process> {
+        // openraft's metrics may lag behind what the node has acknowledged.
+        let last = self.raft().with_raft_state(|state| state.log_ids.last().cloned()).await;
+        Ok(Process {
+            instance: self.peers.instance,
+            last: last.map_err(io::Error::other)?.as_ref().map(position::<C>).transpose()?,
+            has_lost_entries: self.shared.engine().has_lost_entries(),
+        })
     }
 
     async fn about(&self, index: Option<u64>) -> io::Result<About> {
@@ -195,4 +152,9 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             has_applied: applied.is_ok_and(|now| now.running_state.is_ok()),
         })
     }
+}
+
+/// Returns an entry's term and index.
+pub(super) fn position<C: Types>(id: &LogIdOf<C>) -> io::Result<(u64, u64)> {
+    Ok((convert::leader::<C>(&id.leader_id)?.term, id.index))
 }

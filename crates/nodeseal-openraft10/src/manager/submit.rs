@@ -6,12 +6,14 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use nodeseal_raft::machine::Reply;
 use nodeseal_raft::manager::Consensus;
+use nodeseal_raft::membership::Wait;
+use nodeseal_raft::peer_client::PeerError;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::storage::RaftStateMachine;
 use openraft::type_config::TypeConfigExt;
 
-use super::ask::{PAUSE, is_final};
+use super::ask::PAUSE;
 use super::{ClusterTypes, Forward, Manager};
 use crate::Types;
 use crate::peer::{Answer, Member, PeerRequest};
@@ -95,9 +97,10 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             }
             Ok(Err(error)) => error,
             Err(_) => {
-                let late = "the deadline has passed, as it does without a leader, a majority or disk space";
-                let why =
-                    progress.hindrance.map_or(late.to_owned(), |last| format!("{late}: {last}"));
+                let late = format!("either the leader lacks disk space, or {}", Wait::Leader);
+                let why = progress.hindrance.map_or(late.clone(), |last| {
+                    format!("{late}; the last attempt has failed at {last}")
+                });
                 io::Error::new(io::ErrorKind::TimedOut, why)
             }
         };
@@ -124,6 +127,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             if let Err(fatal) = self.raft().metrics().borrow_watched().running_state.clone() {
                 return Err(io::Error::other(format!("this node has stopped: {fatal}")));
             }
+            self.shared.check_membership()?;
             let attempt = match self.leader() {
                 Some(leader) => self.write_elsewhere(leader, entry, progress).await?,
                 None if self.raft().is_leader() => {
@@ -162,7 +166,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         progress: &mut Progress,
     ) -> io::Result<Attempt<C::R>> {
         let (id, keeper) = (leader.0.clone(), self.peers.replies.keep());
-        match self.carry(leader, &PeerRequest::Write, entry, Some(&progress.is_sent)).await {
+        match self.send(leader, &PeerRequest::Write, entry, Some(&progress.is_sent)).await {
             Ok(Answer::Index(index)) => {
                 progress.written_at = Some(index);
                 self.shared.engine().applied(index).await?;
@@ -174,13 +178,13 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
                 let why = format!("the leader {id} refuses the command: {}", answer.into_error());
                 Err(io::Error::new(io::ErrorKind::InvalidInput, why))
             }
-            Ok(answer) => Err(answer.into_error()),
-            Err(error) if progress.is_sent.load(SeqCst) => Err(error),
-            Err(error) if error.kind() == io::ErrorKind::Unsupported => Err(io::Error::new(
-                error.kind(),
-                format!("write on the leader, node {id}, because {error}"),
-            )),
-            Err(error) if is_final(&error) => Err(error),
+            Ok(answer) => Err(answer.into_error().into()),
+            Err(error) if progress.is_sent.load(SeqCst) => Err(error.into()),
+            Err(error @ (PeerError::EarlierRelease(_) | PeerError::NoNetwork)) => {
+                let why = format!("write on the leader, node {id}, because {error}");
+                Err(io::Error::new(io::ErrorKind::Unsupported, why))
+            }
+            Err(error @ PeerError::Removed) => Err(error.into()),
             Err(error) => {
                 progress.hindrance = Some(format!("node {id}: {error}"));
                 Ok(Attempt::Not)

@@ -3,17 +3,20 @@
 use std::io;
 use std::time::Duration;
 
-use futures_util::future::{join, join_all};
+use futures_util::future::{join, join_all, join3};
 use nodeseal::NodeDir;
 use nodeseal::cluster::Duty;
 use nodeseal::keyring::{Exposed, SlotKind, SlotStatus};
+use nodeseal_raft::address;
+use nodeseal_raft::membership::Unfinished;
+use nodeseal_raft::peer_client::PeerError;
 use openraft::ServerState;
 use openraft::storage::RaftStateMachine;
 use openraft::type_config::TypeConfigExt;
 
 use super::{ClusterTypes, Forward, Manager};
 use crate::order::{Action, NodeReport, NodeStatus, Problem, Report, Role, Slot};
-use crate::peer::{Answer, Member, PeerRequest, removed};
+use crate::peer::{Answer, Member, PeerRequest};
 
 /// The time for the leader's answer.
 const LEADER: Duration = Duration::from_secs(2);
@@ -25,22 +28,81 @@ const ANSWER: Duration = Duration::from_secs(4);
 const FOLLOWING: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(200);
 const MAINTAINING: &str = "wait for this node's maintenance, which runs by itself";
+pub(super) const REMOVED: &str =
+    "the cluster has removed this node: stop it, and give your orders to a member";
 
 impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     /// Fills in the state of the members.
     pub(super) async fn survey(&self, report: &mut Report) {
-        let index = self.read_index().await;
-        let asked = join_all(self.all_members().into_iter().map(|it| self.report_on(it, index)));
-        (report.nodes, report.unopened) = join(asked, self.unopened()).await;
-        spare_unenrolled(&mut report.nodes);
-        // A node gets no entry after its removal, so only the others can tell it.
-        if report.nodes.iter().any(|it| it.status == Err(removed().to_string())) {
-            let own = report.nodes.iter_mut().filter_map(|it| it.status.as_mut().ok());
-            let text =
-                "the cluster has removed this node: stop it, and give your orders to a member";
-            own.for_each(|it| it.problems.push(problem("removed", text)));
+        let (index, members) = (self.confirmed_index().await, self.all_members());
+        let leader =
+            members.iter().find(|it| Some(&it.0) == self.metrics().current_leader.as_ref());
+        let leader = leader.filter(|_| index.is_some()).cloned();
+        let asked = join_all(members.iter().map(|it| self.report_on(it.clone(), index)));
+        let called = join_all(members.iter().map(|it| self.check_calls(it, leader.as_ref())));
+        let (nodes, called, unopened) = join3(asked, called, self.unopened()).await;
+        (report.nodes, report.unopened, report.has_majority) = (nodes, unopened, index.is_some());
+        for (node, found) in report.nodes.iter_mut().zip(called) {
+            node.status.iter_mut().for_each(|it| it.problems.extend(found.clone()));
         }
-        report.has_majority = index.is_some();
+        // The answers vouch only for the members that were asked.
+        report.has_majority &= self.all_members() == members;
+        spare_unenrolled(&mut report.nodes);
+        // A follower gets no entry after its removal, so only the others can tell it.
+        let is_refused =
+            |it: &NodeReport| it.status.as_ref().is_err_and(|why| why == PeerError::REMOVED);
+        if self.shared.check_membership().is_err() || report.nodes.iter().any(is_refused) {
+            let id = self.raft().node_id().to_string();
+            if report.nodes.iter().all(|it| it.id != id) {
+                let (address, status) = ("no address".to_owned(), Ok(self.status(None).await));
+                report.nodes.push(NodeReport { id: id.clone(), address, result: None, status });
+            }
+            let own =
+                report.nodes.iter_mut().filter(|it| it.id == id).flat_map(|it| &mut it.status);
+            own.for_each(|it| it.problems.insert(0, problem("removed", REMOVED)));
+        }
+    }
+
+    /// Returns a problem unless a member and the confirmed `leader` reach each other at their recorded addresses. The member's
+    /// health does not show that, as long as the calls of one direction arrive.
+    async fn check_calls(&self, member: &Member<C>, leader: Option<&Member<C>>) -> Vec<Problem> {
+        let Some(leader) = leader.filter(|leader| leader.0 != member.0) else { return Vec::new() };
+        let (there, back) =
+            join(self.call_between(member, leader), self.call_between(leader, member)).await;
+        let advice = |id| {
+            format!(
+                "if it runs at another one, give the order `move {id} ADDRESS`; otherwise check the network"
+            )
+        };
+        let there = there.err().map(|why| {
+            let (id, advice) = (&leader.0, advice(&leader.0));
+            let text = format!("the node serves nothing, because it does not reach the leader, node {id}, at its recorded address: {advice}: {why}");
+            problem("leader_unreachable", &text)
+        });
+        let back = back.err().filter(|_| there.is_none()).map(|why| {
+            let text = format!(
+                "the leader does not reach this node at its recorded address: {}: {why}",
+                advice(&member.0)
+            );
+            problem("unreachable", &text)
+        });
+        there.into_iter().chain(back).collect()
+    }
+
+    async fn call_between(
+        &self,
+        caller: &Member<C>,
+        (id, node): &Member<C>,
+    ) -> Result<(), PeerError> {
+        let callee = address::encode(id.clone(), node.clone())?;
+        let call = async {
+            match caller.0 == *self.raft().node_id() {
+                true => self.client()?.probe(&callee).await.map(drop),
+                false => self.ask(caller.clone(), &PeerRequest::Reach(callee)).await?.into_done(),
+            }
+        };
+        let late = |_| Err(PeerError::Silent("the call has not ended in time".to_owned()));
+        C::timeout(ANSWER, call).await.unwrap_or_else(late)
     }
 
     /// Waits until the running nodes have done their maintenance. Until then, each would call the others silent.
@@ -50,7 +112,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             // One node's report of its keys can give another node work, so one quiet round is not enough.
             let mut quiet = 0;
             while quiet < 2 {
-                let Some(index) = self.read_index().await else { break };
+                let Some(index) = self.confirmed_index().await else { break };
                 let asked = members.iter().map(|it| self.report_on(it.clone(), Some(index)));
                 let found =
                     Vec::from_iter(join_all(asked).await.into_iter().map(|it| it.status.ok()));
@@ -73,12 +135,8 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     }
 
     /// Returns an index that covers all acknowledged writes, if a majority answers.
-    async fn read_index(&self) -> Option<u64> {
-        let asked = self.on_leader(&PeerRequest::ReadIndex, || self.leader().into_iter().collect());
-        match C::timeout(LEADER, Box::pin(asked)).await {
-            Ok(Ok(Answer::Index(index))) => Some(index),
-            _ => None,
-        }
+    async fn confirmed_index(&self) -> Option<u64> {
+        C::timeout(LEADER, Box::pin(self.read_index())).await.ok()?.ok()
     }
 
     async fn report_on(&self, (id, node): Member<C>, index: Option<u64>) -> NodeReport {
@@ -90,7 +148,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
                 Ok(Ok(Answer::Status(json))) => {
                     serde_json::from_str(&json).map_err(io::Error::from)
                 }
-                Ok(answer) => Err(answer.map_or_else(|error| error, Answer::into_error)),
+                Ok(answer) => Err(answer.map_or_else(|error| error, Answer::into_error).into()),
                 Err(_) => Err(io::Error::other("the node has not answered in time")),
             }
         };
@@ -131,13 +189,37 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             ));
             Default::default()
         });
+        let duties = duties.iter().map(|it| action(it, self.peers.dir.as_ref()));
+        let unfinished = if is_current { self.unfinished_changes() } else { Vec::new() };
         NodeStatus {
             name: self.keyring().identity().node_id().to_string(),
             role: self.role(),
             problems,
-            actions: duties.iter().map(|it| action(it, self.peers.dir.as_ref())).collect(),
+            actions: unfinished.into_iter().chain(duties).collect(),
             slots: slots.into_iter().map(slot).collect(),
         }
+    }
+
+    /// Names the order for each change of the members that is half done. A program may take its time over one, so these are no duties.
+    fn unfinished_changes(&self) -> Vec<Action> {
+        let found = self.facts(None).map(|(facts, _)| facts.unfinished()).unwrap_or_default();
+        let action = |change| match change {
+            Unfinished::Add(id) => {
+                let text = format!(
+                    "the `add` of node {id} is not finished: repeat it, or `remove` that node"
+                );
+                let member = self.members_among(std::slice::from_ref(&id)).pop();
+                let address = member.map_or_else(|| "ADDRESS".to_owned(), |it| address_text(&it.1));
+                Action::new(text, Some(&format!("add {id} {address}")))
+            }
+            Unfinished::Remove(id) => {
+                let text = format!(
+                    "the removal of node {id} is not finished: repeat it, with a new key if somebody may read that node's disk"
+                );
+                Action::new(text, Some(&format!("remove {id}")))
+            }
+        };
+        found.into_iter().map(action).collect()
     }
 
     fn leads_or_follows(&self) -> bool {

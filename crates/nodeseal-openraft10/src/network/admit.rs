@@ -42,11 +42,13 @@ pub(super) async fn admit<C: RaftTypeConfig>(
         && !own.iter().any(|id| stamp.clusters.contains(id))
     {
         let (from, theirs) = (one_line(&stamp.from), stamp.clusters.first().map(|it| one_line(it)));
-        return refuse(format!(
+        let why = format!(
             "node {from} of the cluster {} has called node {me} of the cluster {ours}: check the addresses that \
              both clusters have for their members",
             theirs.unwrap_or_default()
-        ));
+        );
+        context.note_foreign_request(&why, stamp.has_begun && to == me);
+        return refuse(why);
     }
     if to != me {
         return Err(io::Error::other(format!("this is node {me}, not {to}")));
@@ -66,7 +68,11 @@ pub(super) async fn admit<C: RaftTypeConfig>(
                 "{from} has called node {me} without naming its cluster, which all members do: it belongs to \
                  another cluster, on an earlier release, or this node does not reach it at its recorded address"
             );
-            if rounds > ROUTINE { refuse(why) } else { Err(io::Error::other(why)) }
+            if rounds <= ROUTINE {
+                return Err(io::Error::other(why));
+            }
+            context.note_foreign_request(&why, false);
+            refuse(why)
         }
         _ => Ok(()),
     }

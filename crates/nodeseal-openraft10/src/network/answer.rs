@@ -12,6 +12,7 @@ use nodeseal::secret::SecretBytes;
 use nodeseal_raft::NetworkContext;
 use nodeseal_raft::format::{LogId, Vote};
 use nodeseal_raft::machine::ClusterCommand;
+use nodeseal_raft::peer_client::PeerError;
 use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest};
 use openraft::storage::Snapshot;
 use openraft::type_config::TypeConfigExt;
@@ -27,7 +28,6 @@ use super::message::{
 use super::server::Server;
 use crate::Types;
 use crate::convert::{loaded, log_id, to_log_id, to_meta, to_vote, vote};
-use crate::peer::removed;
 
 /// The time after which a call is answered with [`Reply::Working`], so that its caller can tell slow work from a silent link.
 const WORK: Duration = Duration::from_millis(300);
@@ -142,9 +142,9 @@ impl<C: Types, S: Server<C>> Receiver<C, S> {
             Call::Hello | Call::Prepare | Call::Sync | Call::Forward { .. }
                 if self.is_raft_only || former().is_some() =>
             {
-                return Err(removed());
+                return Err(PeerError::Removed.into());
             }
-            Call::Peer { .. } if self.is_raft_only => return Err(removed()),
+            Call::Peer { .. } if self.is_raft_only => return Err(PeerError::Removed.into()),
             // The caller then sends its command later.
             Call::Hello | Call::Prepare if self.inbox.is_crowded() => return Err(busy()),
             Call::Prepare if self.context.has_ended() => {

@@ -75,10 +75,6 @@ impl<C: Types, T: Transport<C>> Link<C, T> {
         }
     }
 
-    pub(super) fn leads_to(&self, (id, node): &Member<C>) -> bool {
-        self.to == *id && self.node == *node
-    }
-
     pub(super) const fn to(&self) -> &C::NodeId {
         &self.to
     }

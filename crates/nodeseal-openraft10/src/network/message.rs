@@ -3,7 +3,6 @@
 //! Nodes of two releases talk during an upgrade, so add variants only at the end, and change none. Whatever may be secret is
 //! in a message's tail, which is copied only into buffers that are wiped.
 
-use std::hash::{BuildHasher, RandomState};
 use std::io;
 
 use nodeseal::secret::SecretBytes;
@@ -11,6 +10,8 @@ use nodeseal_raft::format::{LogId, Vote};
 use nodeseal_raft::machine::ClusterOutcome;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+
+pub(super) use crate::peer::new_id;
 
 const VERSION: u8 = 1;
 /// The version of a request that has a [`Stamp`].
@@ -154,11 +155,6 @@ impl<N> Reply<N> {
             reply => Ok(reply),
         }
     }
-}
-
-/// Returns an id that no other call has, from this process or another.
-pub(super) fn new_id() -> u64 {
-    RandomState::new().hash_one(())
 }
 
 /// Returns a reply, or an unstamped request without its tail.

@@ -5,10 +5,11 @@ use std::path::PathBuf;
 
 use nodeseal::cluster::KeyRefusal;
 use nodeseal_raft::manager::ManagerError;
+use nodeseal_raft::membership::MemberRefusal;
 use serde::{Deserialize, Serialize};
 
 use crate::invitation::Invitation;
-use crate::member_error::{MemberError, MemberRefusal};
+use crate::member_error::MemberError;
 
 /// The outcome of an order, and the state of all members after it.
 ///
@@ -77,7 +78,7 @@ pub struct SavedBackup {
 pub enum Failure {
     /// The order is malformed. Nothing was changed.
     Invalid(String),
-    /// The cluster refuses the order's next step, as for a wrong key.
+    /// The cluster refuses the order, as for a wrong key. Nothing was changed.
     Refused(String),
     /// The order would break a rule for members. Nothing was changed.
     Members(MemberRefusal),
@@ -109,7 +110,8 @@ pub struct NodeStatus {
     pub name: String,
     /// Its role in raft.
     pub role: Role,
-    /// The problems of its [health](nodeseal::Health), `behind` if it lacks entries, and `removed`. Pending actions are not among them.
+    /// The problems of its [health](nodeseal::Health), and those that only a report finds: `behind`, `removed`,
+    /// `leader_unreachable` and `unreachable`. Pending actions are not among them.
     pub problems: Vec<Problem>,
     /// Its pending actions. Do the first, and ask again: one can bring another.
     pub actions: Vec<Action>,
@@ -203,6 +205,11 @@ impl Failure {
     pub(crate) fn invalid(why: impl ToString) -> Self {
         Self::Invalid(why.to_string())
     }
+
+    /// Returns the same failure for an order that may have changed something, and so is not refused.
+    pub(crate) fn after_a_step(self) -> Self {
+        if let Self::Refused(why) = self { Self::Unfinished(why) } else { self }
+    }
 }
 
 impl From<ManagerError> for Failure {
@@ -219,7 +226,9 @@ impl From<ManagerError> for Failure {
             }
             // Its own text advises a read, which is for a program.
             ManagerError::OutcomeUnknown => Self::Unfinished(
-                "no majority has answered in time, or the nodes are rebuilding their rows after a leak".to_owned(),
+                "a step was not confirmed in time: start the nodes that are down, or wait for their rebuild after a leak; \
+                 if a node has a new address, record that with `move`; if the majority is lost for good, use `backup-alone`"
+                    .to_owned(),
             ),
             error => Self::Unfinished(error.to_string()),
         }
@@ -230,7 +239,7 @@ impl From<MemberError> for Failure {
     fn from(error: MemberError) -> Self {
         match error {
             MemberError::Refused(refusal) => Self::Members(refusal),
-            MemberError::Unfinished(error) => error.into(),
+            MemberError::Unfinished(error) => Self::from(error).after_a_step(),
         }
     }
 }

@@ -19,6 +19,7 @@ impl<E: Consensus> Manager<E> {
         // Boxed, as in `Manager::write`.
         let sync = Box::pin(async {
             loop {
+                self.check_membership()?;
                 if let Written::Applied(it) = self.engine.write(ClusterCommand::default()).await? {
                     is_committed.store(true, Ordering::Relaxed);
                     return self.engine.applied(it.index).await;
@@ -60,7 +61,8 @@ impl<E: Consensus> Manager<E> {
         } else if is_committed {
             format!(
                 "{leader} answers, but this node has not applied its entries: wait if it is far behind, and \
-                 check that it is a member and that the leader can reach it; if one entry is too large for a \
+                 check that it is a member and that the leader can reach it; if it has a new address, record that \
+                 with the order `move`; if one entry is too large for a \
                  hand-written network, raise the heartbeat interval; if its directory is an older copy, {REJOIN}"
             )
         } else if known.is_some() {

@@ -5,6 +5,8 @@ use std::io;
 
 use nodeseal::cluster::{KeyRefusal, Refusal};
 
+use crate::membership::MemberRefusal;
+
 /// An error from a [`Manager`](super::Manager).
 #[derive(Debug)]
 #[non_exhaustive]
@@ -33,10 +35,7 @@ impl fmt::Display for ManagerError {
                  before you retry",
             ),
             Self::Keys(refusal) => refusal.fmt(f),
-            Self::Migrating => f.write_str(
-                "this node is migrating, and the call would send a key command to nodes that cannot read it: \
-                 once all nodes have migrated, restart each without NodeDir::migrating",
-            ),
+            Self::Migrating => MemberRefusal::Migrating.fmt(f),
         }
     }
 }

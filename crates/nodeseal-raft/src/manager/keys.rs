@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use nodeseal::Alert;
 use nodeseal::cluster::{BackupInfo, Duty, KeyIntent, KeyRefusal, KeyStep, Refusal, Unopened};
+use nodeseal::id::NodeId;
 use nodeseal::store::StoreBackupInfo;
 
 use super::{Again, Consensus, Manager, ManagerError, Members, OVERTAKEN, PAUSE, REBUILDING};
@@ -14,6 +15,7 @@ use crate::survivor::with_term;
 
 /// The number of times in a row that the maintenance may leave a key change where it was.
 const UPKEEPS: usize = 8;
+const BACKUP_ALONE: &str = "the order `backup-alone` (`Manager::backup_alone`)";
 
 impl<E: Consensus> Manager<E> {
     /// Changes the cluster's keys, in the order that
@@ -40,7 +42,34 @@ impl<E: Consensus> Manager<E> {
         by: &str,
         intent: &KeyIntent,
     ) -> Result<Vec<Unopened>, ManagerError> {
-        self.take_steps(by, intent).await.map_err(|error| self.name_cause(error))
+        self.change_keys_noting(by, intent, &mut false).await
+    }
+
+    /// Like [`Manager::change_keys`], and sets `has_begun` before the first step, so that a later refusal can be told from one that
+    /// has changed nothing. It is public for the adapters.
+    #[doc(hidden)]
+    pub async fn change_keys_noting(
+        &self,
+        by: &str,
+        intent: &KeyIntent,
+        has_begun: &mut bool,
+    ) -> Result<Vec<Unopened>, ManagerError> {
+        Box::pin(self.take_steps(by, intent, has_begun))
+            .await
+            .map_err(|error| self.name_cause(error))
+    }
+
+    /// Checks the key of the leak `intent` for an eviction, like `Replica::check_eviction`. It is public for the adapters.
+    #[doc(hidden)]
+    pub async fn check_eviction(
+        &self,
+        intent: KeyIntent,
+        node: Option<NodeId>,
+    ) -> io::Result<Result<bool, KeyRefusal>> {
+        let checked = self.replica.on_store(move |replica, store| {
+            Ok(replica.check_eviction(store, &intent, node.as_ref()))
+        });
+        checked.await
     }
 
     /// Says so if a call has failed because of a rebuild, or of an earlier I/O error.
@@ -60,11 +89,21 @@ impl<E: Consensus> Manager<E> {
         &self,
         by: &str,
         intent: &KeyIntent,
+        has_begun: &mut bool,
     ) -> Result<Vec<Unopened>, ManagerError> {
         self.sync().await?;
         let (mut unopened, mut overtaken, mut upkeeps) = (Vec::new(), 0, 0);
         loop {
-            // First, because the cluster judges each new key by the managers that lag at that moment.
+            if let Some(node) = intent.evicted()
+                && Members::of(&self.engine, &self.replica)?.include(node)
+            {
+                return Err(KeyRefusal::StillMember(node.clone()).into());
+            }
+            let intent = intent.clone();
+            let step =
+                self.replica.on_store(move |replica, store| replica.next_step(store, &intent));
+            let step = step.await??;
+            // Before the step, because the cluster judges each new key by the managers that lag at that moment.
             if let Some(request) = self.due_for_members(true)? {
                 match self.in_time(self.ask("", request, Again::IfUnknown)).await {
                     Err(ManagerError::Refused(_)) if overtaken < OVERTAKEN => overtaken += 1,
@@ -72,20 +111,11 @@ impl<E: Consensus> Manager<E> {
                 }
                 continue;
             }
-            if let Some(node) = intent.evicted()
-                && Members::of(&self.engine, &self.replica)?.include(node)
-            {
-                return Err(KeyRefusal::StillMember(node.clone()).into());
-            }
-            let intent = intent.clone();
-            match self
-                .replica
-                .on_store(move |replica, store| replica.next_step(store, &intent))
-                .await??
-            {
+            match step {
                 KeyStep::Done => return Ok(unopened),
                 KeyStep::Wait(nodes) => return Err(KeyRefusal::Lagging(nodes).into()),
                 KeyStep::Propose(request) => {
+                    *has_begun = true;
                     // Each step may come twice: the second one is refused, or changes nothing.
                     match self.in_time(self.ask(by, request, Again::IfUnknown)).await {
                         Ok(_) => (overtaken, upkeeps) = (0, 0),
@@ -160,7 +190,8 @@ impl<E: Consensus> Manager<E> {
     /// | your own, around an [`AsyncReplica`](crate::machine::AsyncReplica) | the cluster's part, and **none of your state** | your own code |
     ///
     /// It has none of the keyring's attachments, and so no row keys. If the program uses those, and no `save` has shown that the
-    /// snapshot holds opened rows, the call first waits for a new snapshot, and fails if the disk has no room for that.
+    /// snapshot holds opened rows, the call first waits for a new snapshot, and fails if the disk has no room for that. It
+    /// does the same if the snapshot's files are missing.
     ///
     /// It needs a running majority, so that a timer on a node that is cut off saves no old state. If the majority is
     /// lost, call [`Manager::backup_alone`].
@@ -174,29 +205,33 @@ impl<E: Consensus> Manager<E> {
         let path = path.into();
         let synced = self.in_time(self.sync_after_election()).await;
         let synced = synced.map_err(|error| without_majority(self.name_cause(error)))?;
-        self.check_saved_rows(synced).await?;
+        self.renew_snapshot(synced).await?;
+        if SavedRows::of(self.replica.store()) == SavedRows::Unopened {
+            let why = format!("no backup was written: {}", Alert::RowsUnopened);
+            return Err(io::Error::new(io::ErrorKind::InvalidData, why).into());
+        }
         Ok(self.replica.run(move |replica| replica.backup(path)).await?.map_err(io_error)?)
     }
 
-    /// Fails if the snapshot's rows are still sealed for this node. In doubt it asks the present `save`, which may have changed.
-    async fn check_saved_rows(&self, synced: u64) -> io::Result<()> {
+    /// Waits for a new snapshot if the last one is missing, or may have rows that are sealed for this node. The present `save` may
+    /// differ from the one that wrote it.
+    async fn renew_snapshot(&self, synced: u64) -> io::Result<()> {
         let store = self.replica.store();
-        let is_in_doubt =
-            store.keyring().uses_row_keys() && SavedRows::of(store) != SavedRows::Opened;
+        let is_in_doubt = store.keyring().uses_row_keys()
+            && SavedRows::of(store) != SavedRows::Opened
+            || self.replica.on_store(|_, store| Ok(store.missing_snapshot())).await?.is_some();
         while is_in_doubt && store.snapshot_at().is_some_and(|at| at.index < synced) {
             if self.replica.shortages().puts_off_snapshots() {
-                let why = "no backup was written: the disk has no room for a snapshot, which must first show that \
-                           the rows can be restored; free some space, or use `backup_alone`";
+                let why = format!(
+                    "no backup was written: it needs a new snapshot, for which the disk has no room; free some \
+                     space, or use {BACKUP_ALONE}"
+                );
                 return Err(io::Error::new(io::ErrorKind::StorageFull, why));
             }
             self.engine.compact(u64::MAX).await?;
             self.engine.sleep(PAUSE).await;
         }
-        if SavedRows::of(store) != SavedRows::Unopened {
-            return Ok(());
-        }
-        let why = format!("no backup was written: {}", Alert::RowsUnopened);
-        Err(io::Error::new(io::ErrorKind::InvalidData, why))
+        Ok(())
     }
 
     /// Writes a backup of this node's whole log, without a majority and without attachments. It is for a cluster that
@@ -242,9 +277,18 @@ fn not_refused(error: ManagerError) -> ManagerError {
 fn without_majority(error: ManagerError) -> ManagerError {
     let (kind, why) = match error {
         ManagerError::Migrating => return error,
+        ManagerError::Failed(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            return error.into();
+        }
         ManagerError::Failed(error) => (error.kind(), error.to_string()),
-        _ => (io::ErrorKind::TimedOut, "no majority has answered in time".to_owned()),
+        _ => (
+            io::ErrorKind::TimedOut,
+            "no majority has confirmed in time that this node is up to date; if a node has a new address, record \
+             that with `move`"
+                .to_owned(),
+        ),
     };
-    let advice = "if the majority is lost for good, use `backup_alone` or `nodeseal store backup`";
+    let advice =
+        format!("if the majority is lost for good, use {BACKUP_ALONE} or `nodeseal store backup`");
     io::Error::new(kind, format!("no backup was written: {why}; {advice}")).into()
 }

@@ -4,6 +4,7 @@
 //! raft id, and a silent member gets a stand-in: a node whose report lags. All that waits for a lagging manager, such as
 //! the new payload key after a leak, then waits for that member too.
 
+use std::collections::BTreeMap;
 use std::io;
 
 use nodeseal::cluster::{Cluster, Duty, KeyReport, Labels, NodeInfo, Request};
@@ -11,6 +12,7 @@ use nodeseal::id::NodeId;
 
 use super::Consensus;
 use crate::machine::AsyncReplica;
+use crate::membership::{Facts, Group, Record};
 
 /// The labels of a manager and of a stand-in. Their value is the raft id.
 const MEMBER: &str = "nodeseal.raft-id";
@@ -57,26 +59,28 @@ impl<'a> Members<'a> {
         found.map(|(id, name)| Cluster::record_member(id, Some(name)))
     }
 
-    /// Returns the name of the node that has or had this raft id, if that is known.
+    /// Returns the facts for a change of the members.
     #[must_use]
-    pub fn name_of(&self, id: &str) -> Option<&str> {
-        self.view.name_of(id).or_else(|| Some(self.labeled().find(|it| it.0 == id)?.1))
-    }
-
-    /// Returns the raft id of a member with this name, other than `id`.
-    #[must_use]
-    pub fn other_named(&self, name: &str, id: &str) -> Option<&str> {
-        self.all.iter().map(String::as_str).find(|it| *it != id && self.name_of(it) == Some(name))
-    }
-
-    /// Returns the managers whose raft id is not known.
-    #[must_use]
-    pub fn without_raft_id(&self) -> Vec<NodeId> {
-        let is_known = |node: &NodeInfo| {
-            [MEMBER, STAND_IN].iter().any(|label| node.labels.contains_key(*label))
-                || self.view.member_names().any(|name| name == node.id.as_str())
+    pub fn facts(&self, group: Group) -> Facts {
+        let mut roster = BTreeMap::<_, Option<_>>::new();
+        for (id, name) in self.view.roster() {
+            let known = roster.entry(id.to_owned()).or_default();
+            *known = known.take().or_else(|| (!name.is_empty()).then(|| name.to_owned()));
+        }
+        let record = |node: &NodeInfo| Record {
+            name: node.id.to_string(),
+            has_reported: node.keys.is_some(),
+            raft_id: node.labels.get(MEMBER).cloned(),
+            stands_in_for: node.labels.get(STAND_IN).cloned(),
+            tasks: node.tasks,
         };
-        self.reports().filter(|node| !is_known(node)).map(|node| node.id.clone()).collect()
+        Facts {
+            group,
+            roster,
+            joining: self.view.joining().map(str::to_owned).collect(),
+            records: self.nodes.iter().map(record).collect(),
+            lock_version: self.view.lock_record().map_or(0, |record| record.version()),
+        }
     }
 
     /// Returns the other members that have not reported.
@@ -174,8 +178,7 @@ impl<'a> Members<'a> {
 }
 
 /// Returns the name of a member's stand-in. Members whose names collide share one, which waits for each in turn.
-#[doc(hidden)]
-pub fn stand_in(id: &str) -> io::Result<NodeId> {
+fn stand_in(id: &str) -> io::Result<NodeId> {
     let valid = id.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' });
     Ok(NodeId::new(&format!("unreported-raft-id.{}", String::from_iter(valid.take(40))))?)
 }

@@ -5,14 +5,14 @@ use std::sync::Mutex;
 
 use nodeseal_raft::NetworkContext;
 use nodeseal_raft::node_record::NodeRecord;
+use nodeseal_raft::peer_client::PeerClient;
 use openraft::BasicNode;
 use tokio::time::{Instant, sleep};
 
-use super::super::client::Pool;
 use super::super::message::head;
+use super::super::pool::Pool;
 use super::super::test_types::Plain;
 use super::*;
-use crate::peer::PeerClient;
 
 #[derive(Default)]
 struct Route {
@@ -208,6 +208,7 @@ async fn a_node_of_the_last_release_gets_no_stamp_until_it_may_have_been_upgrade
 #[tokio::test(start_paused = true)]
 async fn a_node_of_the_last_release_answers_a_probe_only_under_its_own_id() {
     let pool = Pool::<Plain, _>::new(Arc::new(Released::default()), node_view());
-    assert!(!pool.probe((2, BasicNode::default())).await.unwrap());
-    assert!(pool.probe((3, BasicNode::default())).await.is_err());
+    let at = |id: u64| nodeseal_raft::address::encode(id, BasicNode::default()).unwrap();
+    assert!(!pool.probe(&at(2)).await.unwrap());
+    assert!(pool.probe(&at(3)).await.is_err());
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use nodeseal::fs::{File, Fs, Lock, SimFs};
+use nodeseal::fs::{File, FileId, Fs, Lock, SimFs};
 use nodeseal::keyring::Location;
 use nodeseal::store::Options;
 use nodeseal::{Alert, NodeDir};
@@ -104,6 +104,9 @@ impl Fs for Disk {
     }
     fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
         self.0.files.list(dir)
+    }
+    fn id_of(&self, path: &Path) -> io::Result<Option<FileId>> {
+        self.0.files.id_of(path)
     }
     fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
         self.0.files.try_lock(path)

@@ -8,6 +8,7 @@ mod messages;
 mod orders;
 mod released;
 mod restarts;
+mod verdicts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

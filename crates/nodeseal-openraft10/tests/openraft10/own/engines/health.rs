@@ -193,7 +193,6 @@ macro_rules! health {
                 assert!(value(dir, "nodeseal_pending_actions", "") >= Some(1.0));
                 assert_eq!(value(dir, "nodeseal_leak_unfinished", ""), Some(1.0), "{first}");
                 match first {
-                    Duty::ReplaceRecoveryKey => drop(change(KeyIntent::drop_recovery(&key)).await),
                     Duty::Replace(_) => manager.keyring().attach("tls-key", b"new").unwrap(),
                     Duty::ChangeUnlockKey => {
                         key = UnlockKey::generate().unwrap();
@@ -203,7 +202,7 @@ macro_rules! health {
                 }
                 done += 1;
             }
-            assert_eq!(done, 5);
+            assert_eq!(done, 4);
             well(&group.dirs).await;
             assert_eq!(value(dir, "nodeseal_pending_actions", ""), Some(0.0));
             let version = manager.view().lock_record().unwrap().version();

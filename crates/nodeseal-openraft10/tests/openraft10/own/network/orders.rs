@@ -11,7 +11,7 @@ use super::*;
 
 /// A provider whose blob is the secret itself.
 #[derive(Default)]
-struct Service {
+pub(super) struct Service {
     is_down: AtomicBool,
     depends_on_boot: AtomicBool,
 }
@@ -35,38 +35,51 @@ impl Provider for Service {
 
 impl Cluster {
     /// Returns voters that were added by orders. Each has enrolled the provider `kms`, if there is a `service`.
-    async fn ordered(count: u64, service: Option<&Arc<Service>>) -> Self {
+    pub(super) async fn ordered(count: u64, service: Option<&Arc<Service>>) -> Self {
         let mut cluster = Self::empty(count, UnlockKey::generate().unwrap());
         for (node, service) in cluster.nodes.values_mut().filter_map(|it| Some((it, service?))) {
             node.dir = node.dir.clone().provider("kms", service.clone());
         }
-        found::<Types>(&cluster.nodes[&1].dir, 1, BasicNode::new("m1"), &cluster.key, &[]).unwrap();
-        cluster.start(1).await;
+        cluster.with_voters(count).await
+    }
+
+    /// Like [`Cluster::ordered`], with further machines that stay empty.
+    pub(super) async fn ordered_among(count: u64, machines: u64) -> Self {
+        Self::empty(machines, UnlockKey::generate().unwrap()).with_voters(count).await
+    }
+
+    async fn with_voters(mut self, count: u64) -> Self {
+        found::<Types>(&self.nodes[&1].dir, 1, BasicNode::new("m1"), &self.key, &[]).unwrap();
+        self.start(1).await;
         for id in 2..=count {
-            let invited = cluster.done(id - 1, Order::Invite { id: id.to_string() }).await;
+            let invited = self.done(id - 1, Order::Invite { id: id.to_string() }).await;
             let Ok(Success::Invited(invitation)) = invited.outcome else { panic!() };
-            join(&cluster.nodes[&id].dir, invitation, &[]).unwrap();
-            cluster.start(id).await;
-            cluster.done(1, Order::Add { id: id.to_string(), address: format!("m{id}") }).await;
+            join(&self.nodes[&id].dir, invitation, &[]).unwrap();
+            self.start(id).await;
+            self.done(1, Order::Add { id: id.to_string(), address: format!("m{id}") }).await;
         }
-        cluster
+        // A late report of a node's keys would look like a change that an order has made.
+        for id in (1..=count).chain(1..=count) {
+            self.manager(id).maintain().await.unwrap();
+        }
+        self
     }
 
     /// Gives an order as a server does, in JSON.
-    async fn give(&self, id: u64, order: Order) -> Report {
+    pub(super) async fn give(&self, id: u64, order: Order) -> Report {
         let (manager, order) = (self.manager(id), order.to_json().unwrap());
         let given =
             tokio::spawn(async move { manager.operate_json("alice", order.expose()).await });
         Report::from_json(given.await.unwrap().expose()).unwrap()
     }
 
-    async fn done(&self, id: u64, order: Order) -> Report {
+    pub(super) async fn done(&self, id: u64, order: Order) -> Report {
         let report = self.give(id, order).await;
         assert!(report.outcome.is_ok(), "{report}");
         report
     }
 
-    async fn settle(&self) {
+    pub(super) async fn settle(&self) {
         until(async || self.done(1, Order::Status).await.is_settled()).await;
     }
 
@@ -104,7 +117,7 @@ fn enroll(card: &RecoveryCard, key: &UnlockKey) -> Order {
     Order::EnrollRecovery { card: card.into(), key: key.into() }
 }
 
-fn remove(id: u64, new_key: Option<&UnlockKey>) -> Order {
+pub(super) fn remove(id: u64, new_key: Option<&UnlockKey>) -> Order {
     Order::Remove {
         id: id.to_string(),
         new_key: new_key.map(Into::into),
@@ -121,7 +134,7 @@ fn saved(text: &str) -> Way {
     Way::read_saved(text.as_bytes()).unwrap()
 }
 
-fn status(report: &Report, id: usize) -> &NodeStatus {
+pub(super) fn status(report: &Report, id: usize) -> &NodeStatus {
     report.nodes[id - 1].status.as_ref().unwrap()
 }
 
@@ -234,13 +247,8 @@ async fn a_removal_with_a_key_removes_the_recovery_key_but_not_on_the_node_itsel
     let own = cluster.done(2, remove(2, None)).await;
     assert!(own.nodes.is_empty() && own.advice.len() == 1);
     assert_eq!(cluster.done(1, Order::Status).await.nodes.len(), 1);
-    // It may have heard of its removal, and then lists only the others.
     let former = cluster.done(3, Order::Status).await;
-    let mut own = former.nodes.iter().filter_map(|it| it.status.as_ref().ok());
-    assert!(
-        own.all(|it| it.problems.iter().any(|it| it.kind == "removed")) && !former.is_settled(),
-        "{former}"
-    );
+    assert!(status(&former, 3).problems.iter().any(|it| it.kind == "removed"), "{former}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
