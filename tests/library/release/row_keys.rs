@@ -1,4 +1,4 @@
-//! Key files with row keys, and the rows that release 3a447242 sealed under them.
+//! Key files with row keys, the rows that release 3a447242 sealed under them, and those that cb857bb4 saved.
 
 use std::fs;
 
@@ -6,7 +6,7 @@ use nodeseal::keyring::RowKeys;
 use nodeseal::secret::SecretKey;
 use nodeseal::{Error, Keyring, Misuse, UnlockKey};
 
-use super::{identity, unpack};
+use super::{fixture, identity, unpack};
 
 /// The rows from before the leak. Each is under a key of its own.
 const EARLIER: [(&str, &[u8]); 3] =
@@ -77,4 +77,23 @@ fn row_keys_that_were_refused_after_a_rebuild_stay_refused() {
     assert_eq!(node.read("fourth").unwrap(), b"after the leak");
     assert!(!node.keyring.status().rows_exposed);
     assert_eq!(node.seals_like(), ["fourth"]);
+}
+
+#[test]
+fn saved_rows_load_under_the_keys_of_another_node() {
+    let (node, mut rows) = (Node::open("rotated", 3), Vec::new());
+    let saved = fs::read(fixture("cb857bb4/saved-rows.bin")).unwrap();
+    let loaded = node.keys.load_rows(&mut &saved[..], |table, name, sealed| {
+        let value = node.keys.open(table, name, sealed).unwrap();
+        rows.push((table.to_owned(), name.to_vec(), value.expose().to_vec()));
+        Ok::<_, std::io::Error>(())
+    });
+    loaded.unwrap();
+    let expected: [(&str, &[u8], &[u8]); 4] = [
+        ("jobs", b"first", b""),
+        ("jobs", b"\0\xff", &[b'x'; 300]),
+        ("nœuds", b"", b"\0\xff\n"),
+        ("jobs", b"last", b"value"),
+    ];
+    assert!(rows.iter().map(|(table, name, value)| (&**table, &**name, &**value)).eq(expected));
 }

@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use adapter::order::Report;
 use adapter::{Network, Transport};
 use nodeseal::cluster::{Labels, Request};
 use nodeseal::keyring::Way;
@@ -63,4 +64,9 @@ pub async fn put_worker(manager: &Manager, name: &str) -> bool {
 
 pub async fn has_worker(manager: &Manager, name: &str) -> bool {
     manager.sync().await.is_ok() && manager.view().node(&name.parse().unwrap()).is_some()
+}
+
+/// Gives an order in JSON, which both releases read. Returns the report's text.
+pub async fn give(manager: &Manager, order: &[u8]) -> String {
+    Report::from_json(manager.operate_json("alice", order).await.expose()).unwrap().to_string()
 }

@@ -132,22 +132,14 @@ cluster_of!(own, counter);
 
 #[tokio::main]
 async fn main() {
-    use nodeseal_openraft10::SubmitError;
-
-    let submit = async |follower: &own::new::Manager, leader_is_new: bool| match (
-        follower.submit(own::new::Command::Count).await,
-        leader_is_new,
-    ) {
-        (Err(SubmitError::NotWritten(why)), false) => {
-            assert_eq!(why.kind(), io::ErrorKind::Unsupported)
-        }
-        (Ok(_), true) => {}
-        (other, _) => panic!("submit returns {other:?}"),
-    };
-    tokio::join!(ours::upgrade_and_roll_back(async |_, _| {}), own::upgrade_and_roll_back(submit));
+    let submit =
+        async |node: &own::new::Manager| drop(node.submit(own::new::Command::Count).await.unwrap());
+    tokio::join!(ours::upgrade_and_roll_back(async |_| {}), own::upgrade_and_roll_back(submit));
     println!("an upgrade, a rollback and another upgrade, under every leader");
-    tokio::join!(ours::replace_a_dead_member(true), own::replace_a_dead_member(false));
+    tokio::join!(ours::change_the_members(), own::change_the_members());
+    println!("members of both releases are added, moved and removed, by nodes of both");
+    tokio::join!(ours::declare_leaks(), own::declare_leaks());
     println!(
-        "a member that was never upgraded is replaced, and another cluster of the release is refused"
+        "a leak removes the recovery key on nodes of both releases, also one that the release has left"
     );
 }

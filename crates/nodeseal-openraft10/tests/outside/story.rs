@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use nodeseal::UnlockKey;
-use nodeseal::cluster::KeyIntent;
-use nodeseal_openraft10::{MemberError, MemberRefusal, Removal, join};
+use nodeseal::cluster::{Labels, Request, TaskState};
+use nodeseal::{RecoveryKey, UnlockKey};
+use nodeseal_openraft10::order::Order;
 use openraft::BasicNode;
-use openraft::async_runtime::watch::WatchReceiver;
 
 use crate::{Listeners, until};
 
@@ -34,7 +33,6 @@ macro_rules! on {
 }
 
 struct Cluster {
-    name: &'static str,
     root: tempfile::TempDir,
     key: String,
     listeners: Listeners,
@@ -43,28 +41,74 @@ struct Cluster {
     refusals: Arc<Mutex<Vec<String>>>,
 }
 
+fn address(id: u64) -> String {
+    format!("m{id}")
+}
+
+fn removal(id: u64) -> Order {
+    Order::Remove { id: id.to_string(), new_key: None, name: None, never_run: false }
+}
+
 impl Cluster {
     /// Founds a cluster on the release, as its manual says.
-    async fn of_the_release(name: &'static str, size: u64, listeners: Listeners) -> Self {
+    async fn of_the_release(size: u64) -> Self {
         let (root, key) = (tempfile::tempdir().unwrap(), released::UnlockKey::generate().unwrap());
-        let (nodes, refusals) = Default::default();
-        let mut cluster =
-            Self { name, root, key: key.to_text().to_string(), listeners, nodes, refusals };
-        for id in 1..=size {
-            let dir = old::describe(&cluster.root.path().join(id.to_string()), id, drop);
-            dir.create(released::Protector::unlock_key(&key), &[]).unwrap();
-            cluster.start(id, false).await;
+        let (listeners, nodes, refusals) = Default::default();
+        let mut cluster = Self { root, key: key.to_text().to_string(), listeners, nodes, refusals };
+        let first = BasicNode::new(address(1));
+        released_adapter::found::<old::Types>(&cluster.old_dir(1), 1, first, &key, &[]).unwrap();
+        cluster.start(1, false).await;
+        for id in 2..=size {
+            cluster.join(id, 1, false).await;
         }
-        let all = BTreeMap::from_iter((1..=size).map(|id| (id, cluster.address(id))));
-        on!(&cluster.nodes[&1], |it| it.raft().initialize(all).await.unwrap());
-        for node in cluster.nodes.values() {
-            until("the maintenance", async || on!(node, |it| it.maintain().await.is_ok())).await;
-        }
+        cluster.settle().await;
         cluster
     }
 
-    fn address(&self, id: u64) -> BasicNode {
-        BasicNode::new(format!("{}-{id}", self.name))
+    /// Lets the member `host` invite and add a node.
+    async fn join(&mut self, id: u64, host: u64, is_new: bool) {
+        let saved = on!(&self.nodes[&host], |it| it
+            .invite(id)
+            .await
+            .unwrap()
+            .encode()
+            .unwrap()
+            .expose()
+            .to_vec());
+        if is_new {
+            let invitation = nodeseal_openraft10::Invitation::read(&saved[..]).unwrap();
+            nodeseal_openraft10::join(&self.new_dir(id), invitation, &[]).unwrap();
+        } else {
+            let invitation = released_adapter::Invitation::read(&saved[..]).unwrap();
+            released_adapter::join(&self.old_dir(id), invitation, &[]).unwrap();
+        }
+        self.start(id, is_new).await;
+        self.done(host, Order::Add { id: id.to_string(), address: address(id) }).await;
+    }
+
+    async fn give(&self, id: u64, order: Order) -> String {
+        let order = order.to_json().unwrap();
+        on!(&self.nodes[&id], |it, release| release::give(it, order.expose()).await)
+    }
+
+    async fn done(&self, id: u64, order: Order) -> String {
+        let report = self.give(id, order).await;
+        assert!(report.starts_with("done"), "{report}");
+        report
+    }
+
+    /// Waits until each node calls all nodes ok.
+    async fn settle(&self) {
+        for id in self.nodes.keys() {
+            until("a good report", async || {
+                self.give(*id, Order::Status).await.starts_with("all nodes are ok")
+            })
+            .await;
+        }
+    }
+
+    fn old_dir(&self, id: u64) -> released::NodeDir {
+        old::describe(&self.root.path().join(id.to_string()), id, drop)
     }
 
     fn new_dir(&self, id: u64) -> nodeseal::NodeDir {
@@ -81,12 +125,11 @@ impl Cluster {
     /// Starts a node, or restarts it.
     async fn start(&mut self, id: u64, is_new: bool) {
         self.stop(id).await;
-        let (key, address, listeners) = (&self.key, self.address(id).addr, &self.listeners);
+        let (key, address, listeners) = (&self.key, address(id), &self.listeners);
         let node = if is_new {
             Node::New(new::start(id, &self.new_dir(id), key, address, listeners).await)
         } else {
-            let dir = old::describe(&self.root.path().join(id.to_string()), id, drop);
-            Node::Old(old::start(id, &dir, key, address, listeners).await)
+            Node::Old(old::start(id, &self.old_dir(id), key, address, listeners).await)
         };
         self.nodes.insert(id, node);
     }
@@ -94,7 +137,7 @@ impl Cluster {
     async fn stop(&mut self, id: u64) {
         let Some(node) = self.nodes.remove(&id) else { return };
         on!(node, |it| it.stop().await.unwrap());
-        self.listeners.0.lock().unwrap().remove(&self.address(id).addr);
+        self.listeners.0.lock().unwrap().remove(&address(id));
         // Each release waits only for the locks that it is closing itself.
         let lock = std::fs::File::open(self.root.path().join(format!("{id}/keys/node.keys.lock")))
             .unwrap();
@@ -134,71 +177,106 @@ impl Cluster {
     }
 }
 
-/// `on_follower` gets each upgraded follower, and whether the leader is upgraded.
-pub async fn upgrade_and_roll_back(on_follower: impl AsyncFn(&new::Manager, bool)) {
-    let mut cluster = Cluster::of_the_release("prod", 3, Listeners::default()).await;
+/// `on_follower` gets each upgraded follower.
+pub async fn upgrade_and_roll_back(on_follower: impl AsyncFn(&new::Manager)) {
+    let mut cluster = Cluster::of_the_release(3).await;
     let steps = [true, false, true].into_iter().flat_map(|is_new| [1, 2, 3].map(|id| (id, is_new)));
     for (step, (id, is_new)) in steps.enumerate() {
         cluster.start(id, is_new).await;
         for leader in 1..=3 {
             cluster.lead(leader).await;
             cluster.assert_works(&format!("w{step}-{leader}")).await;
-            let leader_is_new = matches!(cluster.nodes[&leader], Node::New(_));
             for (_, node) in cluster.nodes.iter().filter(|(id, _)| **id != leader) {
                 let Node::New(follower) = node else { continue };
-                on_follower(follower, leader_is_new).await;
-                let applied = || follower.raft().metrics().borrow_watched().last_applied;
-                let before = applied();
+                on_follower(follower).await;
                 follower.barrier().await.unwrap();
-                assert!(leader_is_new || applied() > before, "the barrier has written no entry");
-                assert_eq!(follower.invite(9).await.is_ok(), leader_is_new);
+                follower.invite(9).await.unwrap();
             }
         }
+        cluster.settle().await;
     }
     assert_eq!(*cluster.refusals.lock().unwrap(), [""; 0]);
 }
 
-pub async fn replace_a_dead_member(needs_name: bool) {
-    let mut cluster = Cluster::of_the_release("prod", 3, Listeners::default()).await;
-    cluster.stop(3).await;
-    for id in [1, 2] {
-        cluster.start(id, true).await;
-    }
-    let [first, second] = [1, 2].map(|id| cluster.upgraded(id));
-    for manager in [&first, &second] {
-        until("the maintenance", async || manager.maintain().await.is_ok()).await;
-    }
-    let mut removed = first.remove("alice", 3, Removal::default()).await;
-    if needs_name {
-        let unknown = MemberRefusal::NameUnknown(vec!["m3".to_owned()]);
-        let wrong = first.remove("alice", 3, Removal::default().named("m2".parse().unwrap())).await;
-        for refused in [removed, wrong] {
-            assert!(matches!(refused, Err(MemberError::Refused(it)) if it == unknown));
-        }
-        // Another member's unknown name does not keep a learner that has never run.
-        let leader = [&first, &second].into_iter().find(|it| it.raft().is_leader()).unwrap();
-        leader.raft().add_learner(8, cluster.address(8), false).await.unwrap();
-        first.remove("alice", 8, Removal::default().never_run()).await.unwrap();
-        removed = first.remove("alice", 3, Removal::default().named("m3".parse().unwrap())).await;
-    }
-    removed.unwrap();
-    assert!(first.view().node(&"m3".parse().unwrap()).is_none());
-    join(&cluster.new_dir(4), second.invite(4).await.unwrap(), &[]).unwrap();
-    cluster.start(4, true).await;
-    second.add("alice", 4, cluster.address(4)).await.unwrap();
-    // It would wait for the dead member's record.
-    let key = UnlockKey::generate().unwrap();
-    for intent in [KeyIntent::rotate(&key), KeyIntent::confirm(&key)] {
-        until("a rotation", async || first.change_keys("alice", &intent).await.is_ok()).await;
-    }
-    until("the rotation's end", async || first.duties().await.unwrap().is_empty()).await;
+/// The odd nodes run the release.
+pub async fn change_the_members() {
+    let mut cluster = Cluster::of_the_release(2).await;
+    cluster.start(2, true).await;
+    cluster.join(3, 2, false).await;
+    cluster.lead(2).await;
+    cluster.join(4, 1, true).await;
+    cluster.settle().await;
 
-    let staging = Cluster::of_the_release("staging", 1, cluster.listeners.clone()).await;
-    let Node::Old(stranger) = &staging.nodes[&1] else { unreachable!() };
-    assert!(old::put_worker(stranger, "of-staging").await);
-    stranger.raft().add_learner(2, cluster.address(2), false).await.unwrap();
-    until("an alert", async || !cluster.refusals.lock().unwrap().is_empty()).await;
-    let replication = stranger.raft().metrics().borrow_watched().replication.clone();
-    assert!(replication.unwrap()[&2].is_none() && !new::has_worker(&second, "of-staging").await);
+    // Each member also answers at a further address.
+    let moves = [(1, 2, 4, true), (2, 4, 3, true), (2, 2, 4, false), (2, 1, 4, false)];
+    for (round, (leader, host, id, is_skipped)) in moves.into_iter().enumerate() {
+        cluster.lead(leader).await;
+        let further = format!("m{id}-{round}");
+        let answer = cluster.listeners.0.lock().unwrap()[&address(id)].clone();
+        cluster.listeners.0.lock().unwrap().insert(further.clone(), answer);
+        let report =
+            cluster.done(host, Order::Move { id: id.to_string(), address: further.clone() }).await;
+        assert!(report.contains(&further) && report.contains("skipped") == is_skipped, "{report}");
+    }
+
+    // The release's own removal goes to the leader, whose refusal is new.
+    let leader = cluster.upgraded(2);
+    let (service, task) = (|| "s".parse().unwrap(), || "t".parse().unwrap());
+    leader
+        .propose("alice", Request::create_service(service(), "web", Labels::new(), Vec::new()))
+        .await
+        .unwrap();
+    let on_three = Request::create_task(task(), service(), "m3".parse().ok(), TaskState::Running);
+    leader.propose("alice", on_three).await.unwrap();
+    let refused = cluster.give(3, removal(3)).await;
+    assert!(refused.contains("has tasks") && refused.contains("node 3 at"), "{refused}");
+    leader.propose("alice", Request::remove_task(task())).await.unwrap();
+    cluster.done(3, removal(3)).await;
+    cluster.nodes.remove(&3);
+    cluster.lead(1).await;
+    cluster.done(4, removal(4)).await;
+    cluster.nodes.remove(&4);
+    cluster.join(5, 1, false).await;
+    cluster.done(2, removal(5)).await;
+    cluster.nodes.remove(&5);
     cluster.assert_works("end").await;
+    cluster.settle().await;
+}
+
+pub async fn declare_leaks() {
+    for is_left_by_the_release in [false, true] {
+        let mut cluster = Cluster::of_the_release(2).await;
+        cluster.start(2, true).await;
+        let (first, second) = (
+            UnlockKey::from_saved(cluster.key.as_bytes()).unwrap(),
+            UnlockKey::generate().unwrap(),
+        );
+        let recovery = RecoveryKey::generate().unwrap();
+        cluster
+            .done(
+                2,
+                Order::EnrollRecovery { card: (&recovery.card()).into(), key: (&first).into() },
+            )
+            .await;
+        if is_left_by_the_release {
+            let Node::Old(old) = &cluster.nodes[&1] else { unreachable!() };
+            let key = released::UnlockKey::from_saved(second.to_text().as_bytes()).unwrap();
+            old.change_keys("alice", &released::cluster::KeyIntent::leak(&key)).await.unwrap();
+        }
+        let report = cluster.done(2, Order::Leak { new_key: (&second).into() }).await;
+        assert_eq!(report.contains("nothing new"), is_left_by_the_release, "{report}");
+        until("the recovery key's end", async || {
+            !cluster
+                .give(1, Order::Status)
+                .await
+                .lines()
+                .any(|it| it.contains("opens with") && it.contains("recovery"))
+        })
+        .await;
+        cluster.key = second.to_text().to_string();
+        // Each release reads the audit file that the other has written.
+        cluster.start(1, true).await;
+        cluster.start(2, false).await;
+        cluster.assert_works("after").await;
+    }
 }
