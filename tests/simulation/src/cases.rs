@@ -10,6 +10,7 @@ mod shortages;
 mod snapshots;
 mod submits;
 mod transfers;
+mod verdicts;
 
 use node::Task;
 
@@ -31,6 +32,7 @@ pub fn all() -> impl Iterator<Item = Case> {
         identity::cases(),
         members::cases(),
         submits::cases(),
+        verdicts::cases(),
         breaks::cases(),
     ];
     groups.into_iter().flatten()

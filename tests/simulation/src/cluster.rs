@@ -21,6 +21,8 @@ pub const FIRST_RESTORED: Id = 100;
 pub const STRANGERS: Id = 200;
 /// A machine whose directory was emptied has this id, plus its old raft id.
 pub const EMPTIED: Id = 300;
+/// A machine with a copy of a member's directory has this id, plus that member's.
+pub const COPIES: Id = 400;
 
 static NODES: Global<BTreeMap<Id, Node>> = Global::new();
 
@@ -127,6 +129,22 @@ pub fn add(id: Id) {
         accepts_loss: false,
     };
     NODES.lock().insert(id, node);
+}
+
+/// Adds a machine with a snapshot of a running member's volume. Returns `false` if the member is down, or was copied before.
+pub fn add_copy(id: Id) -> bool {
+    let copy = COPIES + id;
+    if exists(copy) || running(id).is_none() {
+        return false;
+    }
+    add(copy);
+    let (fs, storage) = (disk(id).fs.after_kill(), storage(id).copy());
+    with_node(copy, |node| (node.disk.fs, node.storage) = (fs, storage));
+    true
+}
+
+pub fn exists(id: Id) -> bool {
+    NODES.lock().contains_key(&id)
 }
 
 /// Runs `job`, which must not look at another node.

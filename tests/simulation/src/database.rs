@@ -67,6 +67,11 @@ impl Storage {
         }
     }
 
+    pub fn copy(&self) -> Self {
+        let (visible, durable) = (self.visible(), self.visible());
+        Self(Arc::new(Mutex::new(Files { visible, durable, ..Files::default() })))
+    }
+
     pub fn first_row(&self) -> Option<SealedRow> {
         self.visible().rows.pop_first().map(|(name, sealed)| SealedRow { name, sealed })
     }

@@ -12,6 +12,7 @@ use crate::event::{Chore, Event, Fault, Side, Step, Target};
 use crate::life::End;
 use crate::network::Blocks;
 use crate::operator::members::{Change as Members, Farewell, Remade};
+use crate::operator::slips::Slip;
 use crate::operator::{Procedure, Sequel};
 use crate::runtime::millis;
 use crate::settings::{Durability, Founding, KIB, MIB, Settings};
@@ -70,8 +71,14 @@ const WORK: &[Draw<Event>] = &[
         let sequel = random.choose(&[Sequel::Confirm, Sequel::Wait, Sequel::Withdraw]);
         Event::Keys(Procedure::Rotate(sequel))
     },
-    |_| Event::Keys(Procedure::Leak { drops_recovery_at_once: true }),
-    |random| Event::Keys(Procedure::Leak { drops_recovery_at_once: random.one_in(2) }),
+    |_| Event::Keys(Procedure::Leak),
+    |_| Event::Keys(Procedure::Leak),
+    |_| Event::Keys(Procedure::Slip),
+    |random| Event::Members(Members::Slip(target(random), Slip::Copy)),
+    |random| {
+        let slip = random.choose(&[Slip::Key, Slip::Key, Slip::Id, Slip::Address]);
+        Event::Members(Members::Slip(target(random), slip))
+    },
     |_| Event::Keys(Procedure::EnrollRecovery),
     |_| Event::Keys(Procedure::DropRecovery),
 ];
@@ -116,7 +123,7 @@ fn settings(random: &mut Random) -> Settings {
         has_anchor: random.one_in(2),
         has_provider: random.one_in(2),
         has_attachment: random.one_in(2),
-        rebuilds_intents: random.one_in(2),
+        gives_key_orders: !random.one_in(3),
         clients: 3,
         think_time: time(random, &[200, 600, 2000]),
         padding: random.choose(&[100, 5000, 60_000]),

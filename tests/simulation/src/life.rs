@@ -11,7 +11,7 @@ use nodeseal::{Alert, Identity, Keyring, NodeDir, Protector, UnlockKey};
 use nodeseal_openraft10::{Invitation, join};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-use crate::cluster::{self, Role, Running, Server, is_apart, raft_id, with_node};
+use crate::cluster::{self, COPIES, Role, Running, Server, is_apart, raft_id, with_node};
 use crate::database::Database;
 use crate::network;
 use crate::operator::safe::SAFE;
@@ -66,7 +66,7 @@ pub fn identity(id: Id) -> Identity {
 }
 
 pub fn path(id: Id) -> String {
-    format!("/m{id}")
+    format!("/m{}", if id > COPIES { raft_id(id) } else { id })
 }
 
 pub fn describe(id: Id) -> NodeDir {

@@ -9,7 +9,7 @@ use node::Id;
 use nodeseal_openraft10::MAX_REQUEST;
 use tokio::sync::oneshot;
 
-use crate::cluster::{self, Server};
+use crate::cluster::{self, COPIES, Server};
 use crate::oracle::{apart, progress};
 use crate::report::count;
 use crate::runtime::{
@@ -167,13 +167,33 @@ impl Network {
 /// The nodes' `Transport::call`.
 pub async fn call(from: Id, address: String, request: Vec<u8>) -> io::Result<Vec<u8>> {
     let meant = if address == LOCAL { Some(from) } else { cluster::at(&address) };
-    let Some(meant) = meant else { return lose().await };
+    // A copy that could call would vote twice, which nothing can prevent.
+    let Some(meant) = meant.filter(|_| from < COPIES) else { return lose().await };
+    if meant > COPIES {
+        return call_copy(from, meant, request).await;
+    }
     let to = NETWORK.lock().receiver(meant);
     let reply = carry(from, to, request).await?;
     if to != meant {
         apart::misdelivered(from, to, &reply);
     }
     Ok(reply)
+}
+
+/// A copy answers only while its original would too. Otherwise the cluster may rightly take it for the member.
+async fn call_copy(from: Id, copy: Id, request: Vec<u8>) -> io::Result<Vec<u8>> {
+    let original = || {
+        let node =
+            cluster::running(copy - COPIES).filter(|it| NETWORK.lock().connects(from, it.id))?;
+        let answers =
+            node.process.is_running() && node.disk.is_healthy() && node.manager.status().is_running;
+        answers.then_some(std::ptr::from_ref(node.process).addr())
+    };
+    let before = original();
+    let reply = carry(from, copy, request).await;
+    // No fault is shorter.
+    pause(millis(200)).await;
+    if before.is_some() && before == original() { reply } else { lose().await }
 }
 
 async fn carry(from: Id, to: Id, mut request: Vec<u8>) -> io::Result<Vec<u8>> {

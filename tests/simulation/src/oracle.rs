@@ -6,6 +6,7 @@ pub mod history;
 pub mod keys;
 pub mod progress;
 pub mod stops;
+pub mod verdicts;
 
 #[derive(Debug, Clone, Copy)]
 pub enum Rule {
@@ -33,6 +34,12 @@ pub enum Rule {
     SoundAdvice,
     /// The cluster accepts each step of the manual's procedures.
     Procedures,
+    /// An order that is refused has changed no member, record or key.
+    Refused,
+    /// The result of an order that is done holds, and no slip is done.
+    Done,
+    /// A report is ok only if no change of the members is half done, and each member is at its address and has its key file.
+    Ok,
     /// Once no action is pending, the current keys open each node, and no old key or row opens.
     Keys,
     /// No node takes a request of another cluster, or its old place with an empty directory. No member is refused.

@@ -28,8 +28,8 @@ pub struct Settings {
     pub has_anchor: bool,
     pub has_provider: bool,
     pub has_attachment: bool,
-    /// The operator builds an intent again for each attempt, as a command does that is run again.
-    pub rebuilds_intents: bool,
+    /// The operator changes the keys with orders. Otherwise a program repeats one intent.
+    pub gives_key_orders: bool,
     /// The number of clients that read and write at random. Without any, the cluster can be idle.
     pub clients: usize,
     /// A client's longest pause between two calls.
@@ -94,7 +94,7 @@ impl Default for Settings {
             has_anchor: false,
             has_provider: false,
             has_attachment: false,
-            rebuilds_intents: false,
+            gives_key_orders: false,
             clients: 3,
             think_time: millis(1500),
             padding: 100,

@@ -29,6 +29,10 @@ fn the_first_seeds_pass() {
         "recovery keys enrolled",
         "misdelivered requests refused",
         "interrupted changes of members",
+        "orders given twice at once",
+        "refusals that changed nothing",
+        "moves to a copy",
+        "reports that were ok",
     ] {
         let is_it = |line: &str| line.trim().split_once(' ').is_some_and(|(_, what)| what == total);
         assert!(report.lines().any(is_it), "no {total}: {report}");

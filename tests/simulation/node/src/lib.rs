@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle};
 
 pub use application::{Database, Put, Save};
-pub use manager::{Manager, MemberChange, Status, Written};
+pub use manager::{Manager, MemberChange, State, Status, Written};
 pub use start::{Answer, Call, found, open, rejoin, restore, unlock};
 
 /// A node's id in raft.

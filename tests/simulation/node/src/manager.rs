@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use nodeseal::cluster::{Duty, KeyIntent};
 use nodeseal::{Keyring, LockRecord, UnlockKey};
+use nodeseal_openraft10::order::{Order, Report};
 use nodeseal_openraft10::{
     Invitation, ManagerError, MemberError, Network, Removal, SubmitError, WithKeys,
 };
@@ -36,6 +37,7 @@ pub enum Written {
 /// A part of openraft's metrics.
 #[derive(Debug, Clone)]
 pub struct Status {
+    pub is_running: bool,
     pub leads: bool,
     pub term: u64,
     pub last: Option<u64>,
@@ -46,6 +48,18 @@ pub struct Status {
     pub voters: Vec<Id>,
     /// There are two sets of voters.
     pub is_joint: bool,
+}
+
+/// What an order may change.
+pub struct State {
+    /// The members' addresses.
+    pub members: BTreeMap<Id, String>,
+    pub voters: BTreeSet<Id>,
+    /// The nodes that have the mark of an `add`.
+    pub joining: BTreeSet<Id>,
+    /// The names of the nodes that have reported their keys.
+    pub managers: Vec<String>,
+    pub lock: Option<Arc<LockRecord>>,
 }
 
 /// One of openraft's own calls. The text is an address.
@@ -67,6 +81,9 @@ pub trait Manager: Send + Sync {
     fn ensure_linearizable(&self) -> Task<bool>;
     /// Returns the same.
     fn barrier(&self) -> Task<bool>;
+    /// Returns the committed state after a barrier.
+    fn confirmed_state(&self) -> Task<Option<State>>;
+    fn operate(&self, order: Order) -> Task<Report>;
     fn sync(&self) -> Task<Result<(), ManagerError>>;
     fn duties(&self) -> Task<Result<Vec<Duty>, ManagerError>>;
     fn change_keys(&self, intent: KeyIntent) -> Task<Result<(), ManagerError>>;
@@ -130,6 +147,26 @@ impl Manager for Running {
 
     fn barrier(&self) -> Task<bool> {
         self.task(|it| async move { it.barrier().await.is_ok() })
+    }
+
+    fn confirmed_state(&self) -> Task<Option<State>> {
+        self.task(|it| async move {
+            it.barrier().await.ok()?;
+            let group = it.raft().metrics().borrow_watched().committed_membership_config.clone();
+            let view = it.view();
+            let managers = view.nodes().into_iter().filter(|node| node.keys.is_some());
+            Some(State {
+                members: group.nodes().map(|(id, node)| (*id, node.addr.clone())).collect(),
+                voters: group.voter_ids().collect(),
+                joining: view.joining().filter_map(|id| id.parse().ok()).collect(),
+                managers: managers.map(|node| node.id.to_string()).collect(),
+                lock: view.lock_record().cloned(),
+            })
+        })
+    }
+
+    fn operate(&self, order: Order) -> Task<Report> {
+        self.task(|it| async move { it.operate(OPERATOR, order).await })
     }
 
     fn ensure_linearizable(&self) -> Task<bool> {
@@ -198,6 +235,7 @@ impl Manager for Running {
         let watched = self.0.raft().metrics();
         let metrics = watched.borrow_watched();
         Status {
+            is_running: metrics.running_state.is_ok(),
             leads: metrics.state.is_leader() && metrics.running_state.is_ok(),
             term: metrics.current_term,
             last: metrics.last_log_index,

@@ -14,7 +14,7 @@ use crate::report;
 use crate::runtime::{FOREVER, millis, now, pause, poll, secs, until, within};
 use crate::settings::Settings;
 
-pub const LEAK: Procedure = Procedure::Leak { drops_recovery_at_once: false };
+pub const LEAK: Procedure = Procedure::Leak;
 /// The size of each row of [`grow_state`].
 const LARGE_ROW: u64 = 100_000;
 

@@ -154,7 +154,8 @@ async fn io_error_amid_a_leak() {
         prepare("the I/O error", secs(30), has_failed).await;
         settle().await;
     }
-    let is_late = |it: &String| it.starts_with("change_keys") && it.contains("an earlier write");
+    let is_late =
+        |it: &String| it.starts_with("a change of keys") && it.contains("an earlier write");
     let late = Vec::from_iter(crate::report::notes().into_iter().filter(is_late));
     ensure!(!late.is_empty(), Setup, "no leak has met a store that had failed before");
     for error in late {

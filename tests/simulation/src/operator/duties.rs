@@ -4,13 +4,12 @@ use std::mem;
 use std::sync::Arc;
 
 use node::Id;
-use nodeseal::cluster::{Duty, KeyIntent};
+use nodeseal::cluster::Duty;
 use nodeseal::keyring::Exposed;
 
+use super::key_change::KeyChange;
 use super::safe::{Key, SAFE, current_key};
-use super::{
-    DESK, Sequel, confirm, drop_recovery, enroll_recovery, evict, members, must_change, rotate,
-};
+use super::{AGENDA, Sequel, confirm, drop_recovery, enroll_recovery, evict, members, rotate};
 use crate::cluster::{self, Role, Running};
 use crate::oracle::keys;
 use crate::report::count;
@@ -28,7 +27,7 @@ pub async fn attend() -> bool {
     let lists = ask(&all).await;
     trace!("duties: {:?}", Vec::from_iter(lists.iter().map(|it| (it.node.id, &it.duties))));
     let duties = || lists.iter().flat_map(|list| &list.duties);
-    if DESK.lock().queue.is_empty()
+    if AGENDA.lock().queue.is_empty()
         && let Some(id) = duties().find_map(awaited_in_vain)
     {
         evict(id).await;
@@ -87,7 +86,7 @@ async fn change_keys_for(duty: &Duty, are_caught_up: bool, is_last: bool) -> boo
         Duty::ReplaceRecoveryKey => drop_recovery().await,
         Duty::EnrollRecoveryKey if are_caught_up && is_last => {
             if one_in(3) {
-                must_change(&KeyIntent::decline_recovery).await;
+                KeyChange::DeclineRecovery.make().await;
             } else {
                 enroll_recovery().await;
             }

@@ -3,17 +3,20 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use node::{Id, Manager, MemberChange, Task};
+use node::{Id, MemberChange};
 use nodeseal::secret::SecretBytes;
 use nodeseal::{Protector, UnlockKey};
-use nodeseal_openraft10::{Invitation, MemberError, MemberRefusal};
+use nodeseal_openraft10::order::Success;
+use nodeseal_openraft10::{Invitation, MemberRefusal};
 
 use super::Procedure;
+use super::orders::{self, ask_for_status, must, repeat};
 use super::safe::current_key;
+use super::slips::{self, Slip};
 use crate::cluster::{self, EMPTIED, Role, with_node};
 use crate::event::Target;
 use crate::life::{self, End, Origin};
-use crate::oracle::{apart, stops};
+use crate::oracle::{apart, verdicts};
 use crate::report::count;
 use crate::runtime::{
     FOREVER, Global, choose, millis, now, one_in, pause, poll, secs, spawn, until, up_to,
@@ -32,6 +35,7 @@ pub enum Change {
     Remove(Target, Farewell),
     /// The node loses its directory, runs with a new one under its old raft id, and is then removed.
     Empty(Target, Remade),
+    Slip(Target, Slip),
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -98,6 +102,7 @@ pub(super) async fn work() {
                 remove(target.id(), farewell).await
             }
             Change::Empty(target, remade) if size > FEWEST => empty(target.id(), remade).await,
+            Change::Slip(target, slip) => slips::with_member(target.id(), slip).await,
             _ => {}
         }
         PLANS.lock().is_changing = false;
@@ -113,62 +118,27 @@ fn begin_next() -> Option<Change> {
     Some(change)
 }
 
-/// Repeats a call on any voter, until it is done or is refused for a reason that no fault explains. The operator often
-/// loses patience, which interrupts the call.
-async fn repeat<T: Send + 'static>(
-    what: &str,
-    avoided: Option<Id>,
-    call: impl Fn(&dyn Manager) -> Task<Result<T, MemberError>>,
-) -> Result<T, MemberRefusal> {
-    loop {
-        let mut voters = cluster::with_roles(&[Role::Voter, Role::Leaving]);
-        voters.retain(|id| Some(*id) != avoided);
-        if let Some(node) = cluster::running(choose(&voters)) {
-            let patience = choose(&[up_to(millis(40)), up_to(millis(400)), secs(8), secs(70)]);
-            let result = node.ask(patience, &call).await;
-            trace!(
-                "operator: {what} on m{}: {:?}",
-                node.id,
-                result.as_ref().map(|it| it.as_ref().err())
-            );
-            match result {
-                Some(Ok(done)) => return Ok(done),
-                Some(Err(MemberError::Refused(refusal))) if !may_pass(&refusal) => {
-                    return Err(refusal);
-                }
-                Some(Err(error)) => stops::complaint(&node.disk, what, &error),
-                None => count("interrupted changes of members"),
-            }
-        }
-        pause(up_to(millis(500))).await;
-    }
-}
-
-const fn may_pass(refusal: &MemberRefusal) -> bool {
-    use MemberRefusal::{LeaderUnreachable, NoMajority, Unreachable};
-    matches!(refusal, Unreachable(_) | LeaderUnreachable { .. } | NoMajority)
-}
-
-fn must<T>(what: &str, result: Result<T, MemberRefusal>) -> T {
-    result.unwrap_or_else(|refusal| fail!(Procedures, "{what} is refused: {refusal}"))
-}
-
 pub async fn join() {
     let id = next_id();
-    let invitation = must("invite", repeat("invite", None, |it| it.invite(id)).await);
+    let Success::Invited(invitation) = must("invite", repeat(id, &|| orders::invite(id)).await)
+    else {
+        fail!(Done, "`invite` gives no invitation")
+    };
     PLANS.lock().invitations.insert(id, invitation.encode().expect("an invitation encodes"));
     cluster::add(id);
     life::create(id, Origin::Join(invitation)).await;
     pause(up_to(secs(1))).await;
     spawn(note_learner(id));
-    match repeat("add", None, |it| it.add(id, cluster::address(id))).await {
+    let address = cluster::address(id);
+    match repeat(id, &|| orders::add(id, &address)).await {
         Err(MemberRefusal::KeysChanged) => {
             count("outdated invitations");
             retire(id);
             return Box::pin(join()).await;
         }
-        added => must("add", added),
+        added => drop(must("add", added)),
     }
+    verdicts::is_voter_at(id, &address).await;
     cluster::set_role(id, Role::Voter);
     count("joins");
 }
@@ -206,7 +176,11 @@ async fn move_away(id: Id) {
     if one_in(2) {
         life::order(id, End::Stop, up_to(secs(3)));
     }
-    must("move", repeat("move", None, |it| it.move_to(id, address.clone())).await);
+    if one_in(2) {
+        ask_for_status(id, false).await;
+    }
+    must("move", repeat(id, &|| orders::move_to(id, &address)).await);
+    verdicts::is_voter_at(id, &address).await;
     with_node(id, |node| node.is_moving = false);
     count("moves");
 }
@@ -229,8 +203,8 @@ async fn remove(id: Id, farewell: Farewell) {
 
 /// With a new key, it evicts the node.
 pub(super) async fn call_remove(id: Id, new_key: Option<Arc<UnlockKey>>) {
-    let avoided = new_key.is_some().then_some(id);
-    must("remove", repeat("remove", avoided, |it| it.remove(id, new_key.clone())).await);
+    must("remove", repeat(id, &|| orders::remove(id, new_key.as_deref())).await);
+    verdicts::is_gone(id).await;
     cluster::set_role(id, Role::Removed);
 }
 
