@@ -133,7 +133,7 @@ cluster_of!(own, counter);
 #[tokio::main]
 async fn main() {
     let submit =
-        async |node: &own::new::Manager| drop(node.submit(own::new::Command::Count).await.unwrap());
+        async |node: &own::new::Manager| _ = node.submit(own::new::Command::Count).await.unwrap();
     tokio::join!(ours::upgrade_and_roll_back(async |_| {}), own::upgrade_and_roll_back(submit));
     println!("an upgrade, a rollback and another upgrade, under every leader");
     tokio::join!(ours::change_the_members(), own::change_the_members());

@@ -10,7 +10,6 @@ use openraft::BasicNode;
 
 use crate::{Listeners, until};
 
-#[expect(clippy::large_enum_variant, reason = "a test has a few of them")]
 enum Node {
     Old(old::Manager),
     New(new::Manager),
