@@ -1,7 +1,6 @@
 //! What the timers and the manager have last seen of a node, and the problems that follow from it.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use super::alert::Alert;
@@ -20,8 +19,6 @@ const CATCHING_UP: &str = "this node has not yet applied what the cluster had co
      check that it can reach the leader; if the leader has a new address, record that with the order `move`";
 const SECOND_CLUSTER: &str = "this node is its cluster's only member, but another cluster calls it as one of its own: if \
      its directory was lost and founded again, stop it, remove it from that cluster, and let it join under a new raft id";
-const FILE_MISSING: &str = "is missing, so the next start would fail: before any restart, make a backup, and then \
-     put the file back or replace the node";
 const DISK_FULL: &str = "the latest write found the disk full: free some space";
 const WRITE_FAILED: &str = "the log or the key file cannot be written after a failure: check the disk, \
      and restart the node";
@@ -57,8 +54,8 @@ pub(super) struct Look {
     pub(super) keys: Status,
     pub(super) vitals: Vitals,
     pub(super) is_autolock_off: bool,
-    /// A file that the next start would miss.
-    pub(super) missing: Option<PathBuf>,
+    /// What the next start would miss.
+    pub(super) missing: Option<String>,
     /// The key file has followed a leak, at any time.
     pub(super) has_leaked: bool,
     /// The last look at which the log was not waiting for the disk.
@@ -190,9 +187,7 @@ impl Record {
         let states = states.into_iter().filter(|it| it.0).map(|(_, kind, why)| (kind, why.into()));
         let lock = open.filter(|look| look.is_autolock_off);
         let lock = lock.map(|_| (Problem::AutolockOff, Alert::Unlocked.to_string()));
-        let missing = open.and_then(|look| look.missing.as_ref());
-        let missing =
-            missing.map(|it| (Problem::FileMissing, format!("{} {FILE_MISSING}", it.display())));
+        let missing = open.and_then(|look| look.missing.clone());
         let foreign = open.and(manager).and_then(|it| it.foreign.clone());
         let failures = self.failures.iter().map(|(kind, why)| (*kind, why.clone()));
         let pending = self.pending().into_iter().flatten();
@@ -200,7 +195,7 @@ impl Record {
         let mut all = Vec::from_iter(
             states
                 .chain(lock)
-                .chain(missing)
+                .chain(missing.map(|why| (Problem::FileMissing, why)))
                 .chain(foreign.map(|why| (Problem::ForeignRequests, why)))
                 .chain(failures.filter(|(kind, _)| open.is_some() || kind.needs_restart()))
                 .chain(self.providers().filter_map(|(_, test)| test.problem))

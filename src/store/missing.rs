@@ -7,16 +7,24 @@ use super::{Store, high_water, names};
 use crate::fs::Fs;
 
 impl Store {
-    /// Returns a file without which the store or its keyring would not open. It writes nothing, because the file may have been
-    /// erased on purpose.
-    pub(crate) fn missing_file(&self) -> Option<PathBuf> {
+    /// Names a file without which the store or its keyring would not open, and says what to do. It writes nothing, because the
+    /// file may have been erased on purpose. It is public for the adapters.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn missing_file(&self) -> Option<String> {
         let (keys, inner) = (self.keyring().shared(), &*self.inner);
-        let key_file = Some(keys.file()).filter(|it| is_gone(&*keys.fs(), it));
-        let mark = || Some(inner.dir.join(high_water::FILE)).filter(|it| is_gone(&*inner.fs, it));
-        key_file
-            .or_else(mark)
-            .or_else(|| self.missing_segment())
-            .or_else(|| self.missing_snapshot())
+        let (path, remedy) = if is_gone(&*keys.fs(), &keys.file()) {
+            (keys.file(), "stop the node and run `nodeseal keys restore`, which needs the spare")
+        } else {
+            let mark = Some(inner.dir.join(high_water::FILE)).filter(|it| is_gone(&*inner.fs, it));
+            let path = mark.or_else(|| self.missing_segment()).or_else(|| self.missing_snapshot());
+            (path?, "put the file back")
+        };
+        Some(format!(
+            "{} is missing, so the next start would fail: before any restart, make a backup; then {remedy}, or replace \
+             the node",
+            path.display()
+        ))
     }
 
     /// Returns the snapshot's path if both of its copies are gone. It is public for `nodeseal-raft`.

@@ -167,7 +167,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
 
 impl From<PeerError> for MemberError {
     fn from(error: PeerError) -> Self {
-        match error.is_unsupported() {
+        match error.is_final() {
             true => MemberRefusal::from(error).into(),
             false => io::Error::from(error).into(),
         }

@@ -13,8 +13,8 @@ use nodeseal_raft::membership::Goal;
 use openraft::storage::RaftStateMachine;
 
 use super::change::Run;
-use super::survey::REMOVED;
 use super::{ClusterTypes, Forward, Manager, Removal};
+use crate::MemberRefusal;
 use crate::order::{
     Action, Failure, Order, Report, SavedBackup, Secret, Success, check_text, parse_id, parse_node,
 };
@@ -196,7 +196,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     async fn begin_order(&self) -> Result<(), Failure> {
         self.barrier().await.map_err(|error| match error {
             ManagerError::Failed(why) if why.kind() == io::ErrorKind::PermissionDenied => {
-                Failure::Refused(REMOVED.to_owned())
+                Failure::Refused(MemberRefusal::Removed.to_string())
             }
             error => error.into(),
         })

@@ -8,7 +8,7 @@ use nodeseal::NodeDir;
 use nodeseal::cluster::Duty;
 use nodeseal::keyring::{Exposed, SlotKind, SlotStatus};
 use nodeseal_raft::address;
-use nodeseal_raft::membership::Unfinished;
+use nodeseal_raft::membership::{MemberRefusal, Unfinished};
 use nodeseal_raft::peer_client::PeerError;
 use openraft::ServerState;
 use openraft::storage::RaftStateMachine;
@@ -28,8 +28,6 @@ const ANSWER: Duration = Duration::from_secs(4);
 const FOLLOWING: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(200);
 const MAINTAINING: &str = "wait for this node's maintenance, which runs by itself";
-pub(super) const REMOVED: &str =
-    "the cluster has removed this node: stop it, and give your orders to a member";
 
 impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     /// Fills in the state of the members.
@@ -59,7 +57,11 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             }
             let own =
                 report.nodes.iter_mut().filter(|it| it.id == id).flat_map(|it| &mut it.status);
-            own.for_each(|it| it.problems.insert(0, problem("removed", REMOVED)));
+            for status in own {
+                // Its advice is for a member.
+                status.problems.retain(|it| it.kind != "no_leader");
+                status.problems.insert(0, problem("removed", &MemberRefusal::Removed.to_string()));
+            }
         }
     }
 
@@ -162,7 +164,8 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         let is_current = index.is_some() && applied.is_ok();
         let keys = async {
             let slots = self.run(|replica| replica.keyring().status().slots).await?;
-            Ok::<_, io::Error>((slots, self.duties().await.map_err(io::Error::other)?))
+            let missing = self.shared.replica().missing_file().await?;
+            Ok::<_, io::Error>((slots, self.duties().await.map_err(io::Error::other)?, missing))
         };
         let keys = C::timeout(LOOK, Box::pin(keys)).await;
         let keys =
@@ -171,7 +174,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         let health = self.peers.dir.as_ref().map(NodeDir::health);
         // The health is up to a second old, so what this call has just seen replaces it.
         let is_outdated = |kind: &str| match kind {
-            "action_pending" | "recovery_key_lost" => keys.is_ok(),
+            "action_pending" | "recovery_key_lost" | "file_missing" => keys.is_ok(),
             "no_leader" | "catching_up" => is_current && self.leads_or_follows(),
             _ => false,
         };
@@ -182,13 +185,14 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             problems
                 .push(problem("behind", "the node lacks entries that the cluster has committed"));
         }
-        let (slots, duties) = keys.unwrap_or_else(|error| {
+        let (slots, duties, missing) = keys.unwrap_or_else(|error| {
             problems.push(problem(
                 "stalled",
                 &format!("its slots and pending actions are unknown: {error}"),
             ));
             Default::default()
         });
+        problems.extend(missing.map(|it| problem("file_missing", &it)));
         let duties = duties.iter().map(|it| action(it, self.peers.dir.as_ref()));
         let unfinished = if is_current { self.unfinished_changes() } else { Vec::new() };
         NodeStatus {

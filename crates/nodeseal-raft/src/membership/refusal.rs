@@ -61,6 +61,8 @@ pub enum MemberRefusal {
     SecondCopy,
     /// The node at the new address lacks entries that the member has stored.
     OlderCopy,
+    /// The cluster has removed the node that got the call.
+    Removed,
 }
 
 impl MemberRefusal {
@@ -68,8 +70,16 @@ impl MemberRefusal {
     #[doc(hidden)]
     #[must_use]
     pub const fn is_of_first_version(&self) -> bool {
-        use MemberRefusal::{HasTasks, IsLearner, LostLog, OldKey, OlderCopy, SecondCopy};
-        !matches!(self, OldKey | HasTasks | IsLearner | LostLog | SecondCopy | OlderCopy)
+        !matches!(
+            self,
+            Self::OldKey
+                | Self::HasTasks
+                | Self::IsLearner
+                | Self::LostLog
+                | Self::SecondCopy
+                | Self::OlderCopy
+                | Self::Removed
+        )
     }
 }
 
@@ -136,6 +146,9 @@ impl fmt::Display for MemberRefusal {
                 "the node at the new address lacks entries that this member has stored, so its directory is an older \
                  copy: stop it, and move the member's latest directory; if that is lost, `remove` the member",
             ),
+            Self::Removed => {
+                f.write_str("the cluster has removed this node: stop it, and give your orders to a member")
+            }
             Self::Migrating => f.write_str(
                 "this node is migrating, and the call would send a key command to nodes that cannot read it: \
                  once all nodes have migrated, restart each without NodeDir::migrating",
@@ -149,6 +162,10 @@ impl core::error::Error for MemberRefusal {}
 impl From<PeerError> for MemberRefusal {
     fn from(error: PeerError) -> Self {
         let why = one_line(&error.to_string());
-        if error.is_unsupported() { Self::Unsupported(why) } else { Self::Unreachable(why) }
+        match error {
+            PeerError::Removed => Self::Removed,
+            _ if error.is_unsupported() => Self::Unsupported(why),
+            _ => Self::Unreachable(why),
+        }
     }
 }

@@ -92,6 +92,11 @@ fn a_joiner_is_checked_before_the_first_step() {
             unreachable("no"),
         ),
         (
+            "it knows that this node was removed",
+            |it| it.answers.node = Some(Err(PeerError::Removed)),
+            refuse(MemberRefusal::Removed),
+        ),
+        (
             "an earlier release",
             |it| it.answers.node = Some(Err(PeerError::EarlierRelease("4".to_owned()))),
             refuse(old),

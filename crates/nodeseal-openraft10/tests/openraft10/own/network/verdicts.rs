@@ -228,6 +228,11 @@ async fn a_removed_leader_fails_at_once_and_reports_that() {
     let report = cluster.give(1, Order::DeclineRecovery).await;
     assert!(matches!(report.outcome, Err(Failure::Refused(_))), "{report}");
     assert!(report.nodes[2].id == "1" && has_problem(&report, 3, "removed"), "{report}");
+    for order in [Order::Invite { id: "7".to_owned() }, remove(2, None)] {
+        let report = cluster.give(1, order).await;
+        let is_refused = matches!(report.outcome, Err(Failure::Members(MemberRefusal::Removed)));
+        assert!(is_refused, "{report}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -244,7 +249,7 @@ async fn a_node_whose_snapshot_and_key_file_are_gone_is_not_ok_but_serves_and_ba
     };
     until(async || snapshots().len() == 2).await;
     snapshots().iter().for_each(|path| files.remove(path).unwrap());
-    until(async || has_problem(&cluster.done(1, Order::Status).await, 1, "file_missing")).await;
+    assert!(has_problem(&cluster.done(1, Order::Status).await, 1, "file_missing"));
     assert!(snapshots().is_empty() && cluster.nodes[&1].dir.health().is_ready());
 
     files.remove(Path::new("/keys/node.keys")).unwrap();
