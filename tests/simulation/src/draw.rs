@@ -106,6 +106,11 @@ pub fn schedule(seed: u64) -> (Settings, Vec<Step>) {
         let lasts = time(random, &[5000, 40_000, 3_600_000]);
         steps.insert(0, Step { after: Duration::ZERO, event: Event::BodyLimit { bytes, lasts } });
     }
+    // Otherwise, few leaks would find a recovery key.
+    if random.one_in(3) {
+        let event = Event::Keys(Procedure::EnrollRecovery);
+        steps.insert(0, Step { after: Duration::ZERO, event });
+    }
     (settings, steps)
 }
 

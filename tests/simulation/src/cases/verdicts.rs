@@ -97,8 +97,8 @@ async fn missing_key_file() {
         (&node.disk.fs, PathBuf::from(format!("{}/keys/node.keys", life::path(node.id))));
     let aside = path.with_file_name("aside");
     fs.rename(&path, &aside).expect("the node has a key file");
-    pause(secs(2)).await;
     ask_for_status(node.id, false).await;
+    pause(secs(2)).await;
     ensure!(node.is_ready(), Expected, "the node is not ready");
     fs.rename(&aside, &path).expect("the file is still there");
 }

@@ -106,8 +106,8 @@ pub async fn repeat(id: Id, order: &(dyn Fn() -> Order + Sync)) -> Result<Succes
 }
 
 const fn may_pass(refusal: &MemberRefusal) -> bool {
-    use MemberRefusal::{LeaderUnreachable, NoMajority, Unreachable};
-    matches!(refusal, Unreachable(_) | LeaderUnreachable { .. } | NoMajority)
+    use MemberRefusal::{LeaderUnreachable, NoMajority, Removed, Unreachable};
+    matches!(refusal, Unreachable(_) | LeaderUnreachable { .. } | NoMajority | Removed)
 }
 
 pub fn must<T>(what: &str, result: Result<T, MemberRefusal>) -> T {
