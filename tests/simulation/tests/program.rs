@@ -62,9 +62,9 @@ fn the_oracle_reports_each_deliberate_break() {
 #[test]
 fn a_seed_repeats_exactly_with_and_without_a_trace() {
     let trace = |seed| run(&["seed", seed, "--trace-files"]).1;
-    let first = trace("2");
+    let first = trace("3");
     assert!(first.lines().count() > 1000, "{first}");
-    assert!(first == trace("2"), "two runs of one seed differ");
+    assert!(first == trace("3"), "two runs of one seed differ");
     assert!(first != trace("1"), "two seeds give the same run");
-    assert!(first.ends_with(&run(&["seed", "2"]).1), "the trace changes the run");
+    assert!(first.ends_with(&run(&["seed", "3"]).1), "the trace changes the run");
 }

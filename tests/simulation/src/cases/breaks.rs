@@ -28,7 +28,7 @@ pub fn cases() -> Vec<Case> {
         schedule("break-sync", Break::DiskSkipsSyncs, millis(600), &[blackout]),
         schedule("break-refusal", Break::SilenceMeansRefusal, millis(100), &[0, 1, 2].map(slow)),
         schedule("break-silence", Break::NetworkIsSilent, millis(600), &[]),
-        schedule("break-read", Break::ReadsAreLocal, millis(60), &[isolate]),
+        schedule("break-read", Break::ReadsAreLocal, millis(20), &[isolate]),
         schedule("break-last", Break::DatabaseForgetsLast, millis(600), &[kill]),
         schedule("break-repeat", Break::ClientRepeatsWrites, millis(100), &[0, 1, 2].map(slow)),
         schedule("break-discard", Break::KeyIsDiscardedEarly, millis(600), &[stop, rotate]),
