@@ -26,7 +26,7 @@ jobs:
         stages:
           - format dependencies
           - lint workspaces
-          - test databases docs monitoring root processes
+          - test docs monitoring root processes
           - simulation
           - fuzz
     steps:
@@ -49,7 +49,7 @@ jobs:
           - simulation
           - mixed
           - providers
-          - model live system docker nemesis manual
+          - databases model live system docker nemesis manual
           - kernels
           - rustcrypto
           - docsrs
