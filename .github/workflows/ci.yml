@@ -27,7 +27,6 @@ jobs:
           - format dependencies
           - lint workspaces
           - test docs monitoring root processes
-          - simulation
           - fuzz
     steps:
       - uses: actions/checkout@v6
@@ -46,7 +45,7 @@ jobs:
       matrix:
         stages:
           - searches
-          - simulation
+          - scenarios simulation
           - mixed
           - providers
           - databases model live system docker nemesis manual
