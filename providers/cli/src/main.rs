@@ -38,6 +38,7 @@ fn connect(to: Connection) -> Result<Arc<dyn Provider>, WayError> {
 }
 
 fn transit(it: TransitKey) -> TransitProvider {
+    let proxy = it.proxy_with_login();
     let login =
         match (it.token_file, it.role_id.zip(it.secret_id_file), it.kubernetes_role, it.jwt_file) {
             (Some(file), ..) => Login::token_file(file),
@@ -49,7 +50,7 @@ fn transit(it: TransitKey) -> TransitProvider {
     let mut provider = TransitProvider::new(&it.address, &it.key, login).mount(&it.mount);
     provider = it.ca_file.iter().fold(provider, TransitProvider::ca_file);
     provider = it.namespace.as_deref().into_iter().fold(provider, TransitProvider::namespace);
-    provider = it.proxy.as_deref().into_iter().fold(provider, TransitProvider::proxy);
+    provider = proxy.as_deref().into_iter().fold(provider, TransitProvider::proxy);
     if let Some((certificate, key)) = it.client_cert_file.zip(it.client_key_file) {
         provider = provider.client_cert(certificate, key);
     }

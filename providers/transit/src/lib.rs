@@ -68,6 +68,39 @@ struct Key {
 struct Token {
     /// It is 0 for no limit, and negative after the last use.
     num_uses: i64,
+    /// The request that has made it.
+    #[serde(default)]
+    path: String,
+    /// The seconds that it has left. It is 0 if it never expires.
+    #[serde(default)]
+    ttl: i64,
+    #[serde(default)]
+    period: i64,
+    #[serde(default)]
+    explicit_max_ttl: i64,
+    #[serde(default)]
+    renewable: bool,
+}
+
+impl Token {
+    /// Says why the token would lock the node out one day.
+    fn fault(&self) -> Option<&'static str> {
+        // An agent replaces the token of a login. A role's token may have a period that only the role shows.
+        let is_by_hand = ["auth/token/create", "auth/token/create-orphan"].contains(&&*self.path);
+        let lasts =
+            self.ttl == 0 || self.period > 0 && self.renewable && self.explicit_max_ttl == 0;
+        if self.num_uses != 0 {
+            Some(
+                "the token has a limited number of uses, after which the node is locked out: create one without -use-limit",
+            )
+        } else if is_by_hand && !lasts {
+            Some(
+                "the token expires despite its renewals, and the node is then locked out: create one with only -policy=NAME -orphan -period=168h",
+            )
+        } else {
+            None
+        }
+    }
 }
 
 #[derive(Deserialize)]
@@ -247,7 +280,7 @@ impl Provider for TransitProvider {
         Ok(version < self.in_session(|it| it.call::<Key>("keys", &[]))?.latest_version)
     }
 
-    /// Refuses a token from a file that has a limited number of uses.
+    /// Refuses a token from a file that has a limited number of uses, or that was created by hand and will expire.
     fn check_enrollment(&self) -> Result<(), WayError> {
         if !self.login.keeps_token() {
             return Ok(());
@@ -255,14 +288,12 @@ impl Provider for TransitProvider {
         let session = self.log_in()?;
         match session
             .server
-            .call("auth/token/lookup-self", session.token(), &[])
+            .call::<Answer<Token>>("auth/token/lookup-self", session.token(), &[])
             .map_err(WayError::from)
         {
+            Ok(Answer { data }) => data.fault().map_or(Ok(()), |why| Err(refused(why))),
             // A policy may forbid the question. If the token is no good at all, the enrollment says so.
-            Ok(Answer { data: Token { num_uses: 0 } }) | Err(WayError::Refused(_)) => Ok(()),
-            Ok(_) => Err(refused(
-                "the token has a limited number of uses, after which the node is locked out: create one without -use-limit",
-            )),
+            Err(WayError::Refused(_)) => Ok(()),
             Err(outage) => Err(outage),
         }
     }

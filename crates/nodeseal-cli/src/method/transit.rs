@@ -61,8 +61,8 @@ pub struct TransitKey {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_key_file: Option<PathBuf>,
     /// The proxy through which the server is reached, or an empty text for none. The default is `$HTTPS_PROXY`, unless
-    /// `$NO_PROXY` lists the server. Loopback is never proxied. A password in that variable is saved with the settings, so add
-    /// the method again when it changes.
+    /// `$NO_PROXY` lists the server. Loopback is never proxied. A user and a password are not saved: each command takes them from
+    /// that variable, if it still names this proxy.
     #[arg(long, value_name = "URL")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub proxy: Option<String>,
@@ -88,8 +88,8 @@ impl TransitKey {
         }
         let namespace = self.namespace.take().or_else(|| env::var("VAULT_NAMESPACE").ok());
         self.namespace = namespace.filter(|it| !it.is_empty());
-        self.proxy =
-            self.proxy.take().or_else(|| proxy_for(&self.address)).filter(|it| !it.is_empty());
+        let default = || proxy_for(&self.address).map(|it| without_login(&it));
+        self.proxy = self.proxy.take().or_else(default).filter(|it| !it.is_empty());
         if !self.address.starts_with("http://") {
             for (file, variable) in [
                 (&mut self.ca_file, "VAULT_CACERT"),
@@ -111,6 +111,15 @@ impl TransitKey {
             Some(why) => Err(Failure::Refused(format!("the {what} file {why}"))),
             None => Ok(()),
         })
+    }
+
+    /// Returns the saved proxy, with the user and the password that `HTTPS_PROXY` has for it now. Version 0.3.0 saved them too.
+    #[must_use]
+    pub fn proxy_with_login(&self) -> Option<String> {
+        let saved = self.proxy.as_deref()?;
+        let variables =
+            ["HTTPS_PROXY", "https_proxy"].into_iter().filter_map(|it| env::var(it).ok());
+        Some(with_login(saved, variables))
     }
 
     pub(super) fn files(&mut self) -> impl Iterator<Item = (&'static str, &mut PathBuf)> {
@@ -140,6 +149,23 @@ impl fmt::Debug for TransitKey {
     }
 }
 
+/// Returns a proxy's URL without its user and password.
+fn without_login(url: &str) -> String {
+    let Some((before, place)) = url.rsplit_once('@') else { return url.to_owned() };
+    before
+        .split_once("://")
+        .map_or_else(|| place.to_owned(), |(scheme, _)| format!("{scheme}://{place}"))
+}
+
+/// Returns the first of `urls` that adds a login to the proxy `saved`, or else `saved`. No other host or port gets that login.
+fn with_login(saved: &str, mut urls: impl Iterator<Item = String>) -> String {
+    let place = |url: &str| {
+        url.to_ascii_lowercase().trim_start_matches("http://").trim_end_matches('/').to_owned()
+    };
+    let found = urls.find(|url| url.contains('@') && place(&without_login(url)) == place(saved));
+    found.unwrap_or_else(|| saved.to_owned())
+}
+
 /// Says why later commands must not read `path`. The provider reports a missing file.
 fn fault(path: &Path, data: &Path) -> Option<&'static str> {
     let stream = "is a pipe, a descriptor or a directory, but every later command reads it: name a regular file";
@@ -160,4 +186,30 @@ fn fault(path: &Path, data: &Path) -> Option<&'static str> {
         hop = dir.join(fs::read_link(&hop).ok()?);
     }
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_login_is_not_saved_and_goes_only_to_the_saved_proxy() {
+        let used = |saved, variable: &str| with_login(saved, [variable.to_owned()].into_iter());
+        for (variable, saved) in [
+            ("http://me:p@ss/word@proxy:3128", "http://proxy:3128"),
+            ("https://me@[fd00::1]:3128/", "https://[fd00::1]:3128/"),
+            ("me:hunter2@proxy", "proxy"),
+        ] {
+            assert_eq!((&*without_login(variable), &*used(saved, variable)), (saved, variable));
+        }
+        let saved = "http://proxy:3128";
+        assert_eq!(used(saved, "me:new@PROXY:3128/"), "me:new@PROXY:3128/");
+        for other in
+            ["http://me:new@other:3128", "http://me:new@proxy:80", "https://me:new@proxy:3128", ""]
+        {
+            assert_eq!(used(saved, other), saved);
+        }
+        let released = "http://me:old@proxy:3128";
+        assert_eq!(used(released, "http://me:new@proxy:3128"), released);
+    }
 }

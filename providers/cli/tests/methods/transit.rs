@@ -45,7 +45,7 @@ fn vault_opens_the_store_and_its_rotation_is_followed() {
 fn the_defaults_come_from_the_environment_once() {
     Vault::with(|vault| {
         let (place, (proxy, tunnels)) = (Place::new(), proxy::start());
-        vault.run("vault token create -policy=nodeseal -field=token >token");
+        vault.run("vault token create -policy=nodeseal -period=1h -field=token >token");
         let add = |name: &str, exempt: &str| {
             let line = format!(
                 "unlock-method add transit {KEY} --name {name} --key nodeseal --token-file"
@@ -55,7 +55,7 @@ fn the_defaults_come_from_the_environment_once() {
                 .env("VAULT_ADDR", "https://vault.test:8230")
                 .env("VAULT_NAMESPACE", "");
             add.env("VAULT_CACERT", vault.path("own.pem"))
-                .env("HTTPS_PROXY", &proxy)
+                .env("HTTPS_PROXY", proxy.replace("//", "//me:hunter2@"))
                 .env("NO_PROXY", exempt);
             add.env("VAULT_CLIENT_CERT", vault.path("client.pem"))
                 .env("VAULT_CLIENT_KEY", vault.path("client.key"));
@@ -65,7 +65,16 @@ fn the_defaults_come_from_the_environment_once() {
         assert!(add("transit", "other"));
         let mut test = place.nodeseal("unlock-method test");
         let wrong = [("VAULT_ADDR", Vault::EXPIRED), ("VAULT_CACERT", "key"), ("NO_PROXY", "*")];
-        assert!(test.envs(wrong).status().unwrap().success());
+        test.envs(wrong);
+        assert!(!place.read("methods/transit.method").contains("hunter2"));
+        // "me:changed" in base64.
+        for (variable, is_sent) in
+            [(proxy.replace("//", "//me:changed@"), true), ("me:changed@other:3128".into(), false)]
+        {
+            tunnels.try_iter().for_each(drop);
+            assert!(test.env("HTTPS_PROXY", variable).status().unwrap().success());
+            assert_eq!(tunnels.recv().unwrap().contains("bWU6Y2hhbmdlZA=="), is_sent);
+        }
 
         vault.with_agent(|address| {
             place.ok(&format!(
@@ -91,7 +100,10 @@ fn only_a_lasting_token_in_a_lasting_file_is_added_and_a_failed_question_is_no_p
                 .stdin(File::open(place.path("token")).unwrap());
             add.status().unwrap().success()
         };
-        place.write("token", &vault.run("vault token create -policy=nodeseal -field=token"));
+        place.write(
+            "token",
+            &vault.run("vault token create -policy=nodeseal -period=1h -field=token"),
+        );
         place.write(
             "limited",
             &vault.run("vault token create -policy=nodeseal -use-limit=99 -field=token"),

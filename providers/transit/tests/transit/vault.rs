@@ -101,7 +101,7 @@ fn an_expired_token_is_refused_until_its_file_has_a_new_one() {
 
 #[test]
 #[ignore = "needs vault, unshare and ip"]
-fn each_call_renews_a_token_and_enrollment_refuses_only_one_with_limited_uses() {
+fn each_call_renews_a_token_and_enrollment_refuses_only_one_that_will_end() {
     Vault::with(|vault| {
         let provider = with(vault, "nodeseal", Login::token_file(vault.path("token")));
         let create = |options| {
@@ -120,11 +120,31 @@ fn each_call_renews_a_token_and_enrollment_refuses_only_one_with_limited_uses() 
         vault.run("vault policy read nodeseal | grep -v auth/token | vault policy write narrow -");
         vault.run("vault token create -policy=narrow -no-default-policy -field=token >token");
         assert!(provider.check_enrollment().is_ok() && opens(&provider, &blob));
-        for options in ["-ttl=5m -renewable=false", "-type=batch", "-no-default-policy"] {
+        vault.run("vault write auth/token/roles/node allowed_policies=nodeseal token_period=1h");
+        for options in
+            ["-orphan -period=168h", "-period=1h -no-default-policy", "-role=node", "-policy=root"]
+        {
             create(options);
             assert!(provider.check_enrollment().is_ok() && opens(&provider, &blob), "{options}");
         }
-        for options in ["-use-limit=1", "-use-limit=1000 -no-default-policy"] {
+        for options in [
+            "",
+            "-orphan",
+            "-type=batch",
+            "-period=1h -renewable=false",
+            "-period=1h -explicit-max-ttl=9h",
+        ] {
+            create(options);
+            assert!(
+                said(provider.check_enrollment()).ends_with("-period=168h")
+                    && opens(&provider, &blob),
+                "{options}"
+            );
+        }
+        vault.run("vault write -field=token auth/nodeseal/login role_id=@role-id secret_id=@secret-id >token");
+        assert!(provider.check_enrollment().is_ok(), "an agent replaces the token of a login");
+        for options in ["-period=1h -use-limit=1", "-period=1h -use-limit=1000 -no-default-policy"]
+        {
             create(options);
             assert!(is_refused(provider.check_enrollment()), "{options}");
         }
