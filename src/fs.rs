@@ -23,6 +23,9 @@ mod at;
 mod cache;
 mod cause;
 mod closing;
+#[cfg(all(unix, feature = "cluster"))]
+#[doc(hidden)]
+pub mod hand_over;
 #[cfg(unix)]
 #[doc(hidden)]
 pub mod key_place;
@@ -54,7 +57,7 @@ pub(crate) use real::is_unmapped;
 #[cfg(any(feature = "swarm", feature = "upgrade"))]
 pub(crate) use real::own_user;
 pub use sim::{Fault, Loss, SimFs};
-#[cfg(any(feature = "swarm", feature = "upgrade"))]
+#[cfg(any(feature = "cluster", feature = "delivery", feature = "swarm", feature = "upgrade"))]
 pub(crate) use whole_file::create_in_dir;
 pub(crate) use whole_file::{
     Unreplaced, copy, read, remove_if_there, remove_stale, replace, try_replace, try_replace_after,
@@ -200,7 +203,7 @@ pub trait Fs: fmt::Debug + Send + Sync {
     }
 
     /// Takes the exclusive lock on a lock file, creating the file (0600) if it is missing. Returns
-    /// `None` if the lock is already held, by this process or another.
+    /// `None` if the lock is already held, by this process or another. A file that root creates goes to the owner of its directory.
     ///
     /// Dropping the guard releases the lock and leaves the file. Only the holder may rename or remove
     /// the file, as its last step. A call that had already opened that file must return `None`, or

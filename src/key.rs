@@ -70,10 +70,12 @@ pub use saved::MAX_SAVED;
 #[doc(hidden)]
 pub use saved::SavedKey;
 pub use saved::decode_saved;
-#[cfg(feature = "swarm")]
+#[cfg(any(feature = "cluster", feature = "swarm"))]
 pub(crate) use saved::plain;
 #[doc(hidden)]
 pub use saved::read_all;
+#[cfg(feature = "cluster")]
+pub(crate) use saved::unescaped;
 pub use unlock::UnlockKey;
 
 pub use crate::crypto::argon2id::Costs;

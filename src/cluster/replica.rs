@@ -22,6 +22,7 @@ mod due;
 mod duties;
 mod engine;
 mod leak;
+mod local_events;
 mod log;
 mod methods;
 mod procedure;

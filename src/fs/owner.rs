@@ -3,6 +3,7 @@
 use std::fs::{self, File, Metadata, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
+use std::path::Path;
 
 /// The bit of `CAP_CHOWN` in a set of capabilities.
 const CAP_CHOWN: u64 = 1;
@@ -64,4 +65,14 @@ pub(super) fn copy(file: &File, other: &Metadata) -> io::Result<()> {
         file.set_permissions(Permissions::from_mode(mode))?;
     }
     Ok(())
+}
+
+/// Gives a file that root has just made at `path` to the owner of its directory, if it can. That user opens it at the next start.
+pub(super) fn leave_to_dir(file: &File, path: &Path) {
+    if file.metadata().is_ok_and(|mine| mine.uid() == 0)
+        && let Ok(dir) = fs::metadata(super::parent_dir(path))
+        && dir.uid() != 0
+    {
+        let _ = copy(file, &dir);
+    }
 }

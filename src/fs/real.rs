@@ -113,7 +113,7 @@ impl Fs for RealFs {
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {
                 open_unfollowed(path, OpenOptions::new().read(true).write(true))?
             }
-            created => created?,
+            created => created.inspect(|file| super::owner::leave_to_dir(file, path))?,
         };
         try_lock_named(file, path)
     }

@@ -17,8 +17,7 @@ mod plain;
 
 use find::{Form, RECOVERY, Rank, SHARE, UNLOCK};
 pub use plain::decode_saved;
-pub(crate) use plain::plain;
-use plain::unescaped;
+pub(crate) use plain::{plain, unescaped};
 
 /// The longest input of [`UnlockKey::from_saved`] and its counterparts, in bytes.
 pub const MAX_SAVED: usize = 64 << 10;
@@ -205,8 +204,8 @@ impl RecoveryCard {
 pub enum SavedKey {
     Unlock(UnlockKey),
     Recovery(RecoveryKey),
-    /// The unlock key of a file that also has a recovery key outside a comment.
-    Both(UnlockKey),
+    /// The file has both, outside of comments.
+    Both(UnlockKey, RecoveryKey),
 }
 
 #[doc(hidden)]
@@ -218,7 +217,9 @@ impl SavedKey {
     /// Fails like `Way::read_saved`.
     pub fn find(bytes: &[u8]) -> Result<Self> {
         search(bytes, |text| match (unlock_key(text), recovery_key(text)) {
-            (Ok(key), Ok(_)) if RECOVERY.rank(text) == Some(Rank::Key) => Ok(Self::Both(key)),
+            (Ok(key), Ok(other)) if RECOVERY.rank(text) == Some(Rank::Key) => {
+                Ok(Self::Both(key, other))
+            }
             (Ok(key), _) => Ok(Self::Unlock(key)),
             (Err(Error::Saved(SavedFault::OtherKind(_))), key) | (_, key @ Ok(_)) => {
                 key.map(Self::Recovery)

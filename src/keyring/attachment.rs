@@ -6,7 +6,7 @@ use subtle::ConstantTimeEq;
 
 use super::room::Room;
 use super::transition::Edits;
-use super::{Keyring, are_same};
+use super::{Keyring, PEER_SHARES, are_same};
 use crate::error::{Misuse, Result};
 use crate::key::{EARLIER_DEKS, KeyEvent, ROW_KEY};
 use crate::secret::GuardedBytes;
@@ -23,6 +23,12 @@ pub(super) fn not_reserved(name: &str) -> Result<()> {
         _ => return Ok(()),
     };
     Err(Misuse::State(why).into())
+}
+
+/// Returns `true` for the name of an attachment that nodeseal itself writes, with any feature.
+pub(crate) fn is_own_attachment(name: &str) -> bool {
+    name.starts_with("nodeseal.")
+        || ["audit-key", "storage-id", "peer-file", PEER_SHARES].contains(&name)
 }
 
 impl Keyring {

@@ -11,7 +11,9 @@ use std::time::Duration;
 use super::format::{KeyFile, SlotLine, Slots};
 use super::slot::{Head, Opener, With};
 use crate::error::Error;
-use crate::key::{Costs, Credential, SavedKey, SlotId, read_all};
+use crate::key::{
+    Costs, Credential, CredentialRef, RecoveryKey, SavedKey, SlotId, UnlockKey, read_all,
+};
 use crate::secret::SecretKey;
 
 mod trial;
@@ -172,6 +174,8 @@ pub struct Way {
 
 enum Source {
     Ask(Box<dyn FnOnce() -> Result<Box<dyn Credential>, WayError> + Send>),
+    /// Whichever of the two opens the file.
+    Either(UnlockKey, RecoveryKey),
     Provider(String, Arc<dyn Provider>),
 }
 
@@ -200,8 +204,7 @@ impl Way {
     /// Creates a way that uses the unlock key or the recovery key in a file or a pipe, whichever it holds. It reads now,
     /// like [`UnlockKey::read_saved`](crate::UnlockKey::read_saved).
     ///
-    /// It takes every file that the command's `--unlock-key-file` takes. Of both kinds, it uses the unlock key, unless
-    /// that is commented out or malformed.
+    /// It takes every file that the command's `--unlock-key-file` takes. If the file has both kinds, both are tried.
     ///
     /// # Examples
     ///
@@ -220,8 +223,11 @@ impl Way {
     /// and otherwise like [`UnlockKey::read_saved`](crate::UnlockKey::read_saved).
     pub fn read_saved(reader: impl Read) -> Result<Self, Error> {
         Ok(match SavedKey::find(read_all(reader)?.expose())? {
-            SavedKey::Unlock(key) | SavedKey::Both(key) => Self::key(key),
+            SavedKey::Unlock(key) => Self::key(key),
             SavedKey::Recovery(key) => Self::key(key),
+            SavedKey::Both(one, other) => {
+                Self { source: Source::Either(one, other), within: WITHIN }
+            }
         })
     }
 
@@ -266,6 +272,14 @@ impl Way {
     fn question(self, file: &KeyFile) -> Result<Question, WayError> {
         Ok(match self.source {
             Source::Ask(ask) => Box::new(move || ask().map(Answer::Credential)),
+            Source::Either(unlock, recovery) => {
+                let with = With::Secret(CredentialRef::UnlockKey(&unlock));
+                let key: Box<dyn Credential> = match file.file_key(with, &Costs::CEILING) {
+                    Err(Error::WrongKey) => Box::new(recovery),
+                    _ => Box::new(unlock),
+                };
+                Box::new(move || Ok(Answer::Credential(key)))
+            }
             Source::Provider(name, provider) => {
                 let head = slot_of(file, &name).ok_or(WayError::NoSlot)?;
                 let (slot, blob) = (head.id, head.blob.clone());
@@ -342,7 +356,7 @@ fn start<T: Send + 'static>(
 impl fmt::Debug for Way {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let provider = match &self.source {
-            Source::Ask(_) => None,
+            Source::Ask(_) | Source::Either(..) => None,
             Source::Provider(name, _) => Some(name),
         };
         f.debug_struct("Way").field("provider", &provider).field("within", &self.within).finish()

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::{Accept, Store};
 use crate::error::{BackupRefusal, Error, Result};
 use crate::fs::{Fs, RealFs};
-use crate::key::{Credential, Identity, valid_name};
+use crate::key::{Credential, Identity, SavedKey, valid_name};
 use crate::keyring::{KeyFileInspection, Keyring, KeyspaceId, LockedKeyring, Protector};
 use crate::seal::LogId;
 use crate::time::Time;
@@ -333,6 +333,33 @@ impl StoreBackup {
     /// - [`Error::Unauthentic`] or [`Error::Corrupted`] if the key is correct but the file was altered or truncated.
     pub fn unlock(self, key: &(impl Credential + ?Sized)) -> Result<VerifiedBackup> {
         self.unlock_with(|locked| Ok(locked.unlock(key)?))
+    }
+
+    /// Like [`StoreBackup::unlock`], with the unlock key or the recovery key in a file as people save it. If the file has both, both
+    /// are tried.
+    ///
+    /// # Errors
+    ///
+    /// Fails like that call, or like [`Way::read_saved`](crate::keyring::Way::read_saved).
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # let saved = nodeseal::secret::SecretBytes::new();
+    /// let backup = nodeseal::store::StoreBackup::open("m1.backup")?.unlock_saved(saved.expose())?;
+    /// # Ok::<(), nodeseal::Error>(())
+    /// ```
+    pub fn unlock_saved(self, saved: &[u8]) -> Result<VerifiedBackup> {
+        match SavedKey::find(saved)? {
+            SavedKey::Unlock(key) => self.unlock(&key),
+            SavedKey::Recovery(key) => self.unlock(&key),
+            SavedKey::Both(one, other) => self.unlock_with(|locked| match locked.unlock(&one) {
+                Err(failed) if matches!(failed.error, Error::WrongKey) => {
+                    Ok(failed.locked.unlock(&other)?)
+                }
+                unlocked => Ok(unlocked?),
+            }),
+        }
     }
 
     /// Like [`StoreBackup::unlock`], but `unlock` opens the backup's key file, for example with a provider

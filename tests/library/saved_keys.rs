@@ -307,6 +307,7 @@ fn a_way_takes_the_key_that_is_in_effect() {
         format!("{}\n{paper}", &wrong[..30]),
         format!("{}\n{paper}", in_json(&wrong)[0]),
         format!("{key}\n{wrong_paper}"),
+        format!("{wrong}\n{paper}"),
         format!("{key}\n# {wrong_paper}"),
         in_json(&key)[0].clone(),
         in_json(&wrapped(paper, 40, "\n"))[0].clone(),

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use clap::Subcommand;
 use nodeseal::audit::Sink;
+use nodeseal::console::Shown;
 use nodeseal::keyring::{KeyFileInspection, SlotInfo};
 use nodeseal::{Error, Keyring, LockPolicy, Opened};
 
 use crate::fail::{Failure, Result};
 use crate::key::Key;
-use crate::shown::Shown;
 use crate::spare::{self, at};
 use crate::stdio;
 

@@ -9,10 +9,10 @@ use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::path::Path;
 
+use nodeseal::console::{Shown, in_json};
 use nodeseal::fs::key_place;
 
 use crate::fail::{Failure, Result};
-use crate::shown::{Shown, in_json};
 pub(crate) use input::{
     bounded, card, is_stdin, key, new_unlock_key, payload, secret, terminal, unlock_key,
 };

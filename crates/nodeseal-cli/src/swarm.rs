@@ -17,6 +17,7 @@ use core::fmt::Write as _;
 use std::process::ExitCode;
 
 use change::What;
+use nodeseal::console::Shown;
 use nodeseal::swarm::objects::{Secret, Timestamp};
 use nodeseal::swarm::{Finding, FindingKind, Severity};
 use nodeseal::time::Time;
@@ -27,7 +28,6 @@ use serde::Serialize;
 
 use crate::args::{Changing, State, Swarm};
 use crate::fail::{CORRUPTED, Failure, Result};
-use crate::shown::Shown;
 use crate::stdio;
 
 pub(crate) fn run(command: Swarm) -> Result<ExitCode> {

@@ -1,14 +1,18 @@
 //! What a new node needs from its cluster.
 
 use core::fmt;
+#[cfg(not(unix))]
+use std::io::IsTerminal as Descriptor;
 use std::io::{self, IsTerminal, Read, Write};
+#[cfg(unix)]
+use std::os::fd::AsFd as Descriptor;
 
-use base64ct::{Base64UrlUnpadded, Encoding};
 use nodeseal::LockRecord;
-use nodeseal::key::{MAX_SAVED, decode_saved, read_all};
+use nodeseal::console::{encode_invitation, find_invitation};
+use nodeseal::key::{MAX_SAVED, read_all};
 use nodeseal::secret::SecretBytes;
 
-const PREFIX: &str = "nodeseal-invitation-1:";
+const NAME: &str = "nodeseal-invitation";
 
 /// The permission to create one node of one cluster: `Manager::invite` returns it, and [`join`](crate::join) takes it.
 ///
@@ -48,62 +52,50 @@ impl Invitation {
     /// Fails only if the encoding does, which no invitation from a manager causes.
     pub fn encode(&self) -> io::Result<SecretBytes> {
         let head = postcard::to_stdvec(&(&self.id, &self.clusters)).map_err(io::Error::other)?;
-        let (mut bytes, mut text) = (SecretBytes::from(head), SecretBytes::from(PREFIX.as_bytes()));
+        let mut bytes = SecretBytes::from(head);
         bytes.extend_from_slice(self.lock_record.expose());
-        text.resize(PREFIX.len() + Base64UrlUnpadded::encoded_len(bytes.expose()));
-        Base64UrlUnpadded::encode(bytes.expose(), &mut text.expose_mut()[PREFIX.len()..])
-            .map_err(|error| io::Error::other(error.to_string()))?;
-        text.extend_from_slice(b"\n");
-        Ok(text)
+        Ok(encode_invitation(NAME, bytes.expose()))
     }
 
-    /// Writes that line to a pipe or a file.
+    /// Writes that line to a pipe or a file. On Unix, it first takes all rights to that file from its group and from other users.
     ///
     /// # Errors
     ///
-    /// Fails with `InvalidInput`, and writes nothing, if `to` is a terminal. Otherwise returns the errors of `to`.
-    pub fn write_to(&self, mut to: impl Write + IsTerminal) -> io::Result<()> {
+    /// Fails with `InvalidInput`, and writes nothing, if `to` is a terminal, and with `PermissionDenied` if it is a file that stays
+    /// open to others. Otherwise returns the errors of `to`.
+    pub fn write_to(&self, mut to: impl Write + IsTerminal + Descriptor) -> io::Result<()> {
         if to.is_terminal() {
             let why = "an invitation holds secrets, so it is not shown on a terminal: pipe it to the new node";
             return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
         }
+        #[cfg(unix)]
+        nodeseal::console::close_to_others(&to)?;
         to.write_all(self.encode()?.expose())?;
         to.flush()
     }
 
-    /// Reads an invitation of up to 64 KiB, to the end of `from`. White space and a byte order mark are ignored.
+    /// Reads an invitation of up to 64 KiB, to the end of `from`. Like a key, it may be quoted, wrapped, in JSON or amid other
+    /// text, such as a login's banner.
     ///
     /// # Errors
     ///
-    /// Fails with `InvalidData` for anything but a whole invitation, and never quotes the input. Otherwise returns the errors of
+    /// Fails with `InvalidData` unless the input has exactly one whole invitation, and never quotes the input. Otherwise returns the errors of
     /// `from`.
     pub fn read(from: impl Read) -> io::Result<Self> {
         let saved = read_all(from)?;
         if saved.len() > MAX_SAVED {
-            return Err(invalid("the input has over 64 KiB, so it is no invitation"));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "the input has over 64 KiB, so it is no invitation",
+            ));
         }
-        Self::decode(saved.expose())
+        find_invitation(NAME, saved.expose(), Self::decode)
     }
 
-    fn decode(saved: &[u8]) -> io::Result<Self> {
-        let (text, mut joined) = (decode_saved(saved).0, SecretBytes::new());
-        text.expose().split(u8::is_ascii_whitespace).for_each(|it| joined.extend_from_slice(it));
-        if joined.is_empty() {
-            return Err(invalid(
-                "the invitation is empty: check that the command that invites has succeeded",
-            ));
-        }
-        let Some(digits) = joined.expose().strip_prefix(PREFIX.as_bytes()) else {
-            return Err(invalid(
-                "the input is no invitation, or needs a later version of nodeseal",
-            ));
-        };
-        let damaged = || invalid("the invitation is damaged or cut short: invite the node again");
-        let mut bytes = SecretBytes::from(vec![0; digits.len()]);
-        let bytes = Base64UrlUnpadded::decode(digits, bytes.expose_mut()).map_err(|_| damaged())?;
-        let ((id, clusters), record) = postcard::take_from_bytes(bytes).map_err(|_| damaged())?;
-        LockRecord::decode(record).map_err(|_| damaged())?;
-        Ok(Self { id, clusters, lock_record: record.into() })
+    /// The lock record ends in a checksum.
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let ((id, clusters), record) = postcard::take_from_bytes(bytes).ok()?;
+        LockRecord::decode(record).ok().map(|_| Self { id, clusters, lock_record: record.into() })
     }
 }
 
@@ -131,8 +123,4 @@ pub(crate) mod exposed {
         let line: SecretBytes = exposed::deserialize(from)?;
         Invitation::read(line.expose()).map_err(de::Error::custom)
     }
-}
-
-fn invalid(why: &'static str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, why)
 }

@@ -23,6 +23,10 @@ use crate::{Snapshots, StateMachine};
 #[cfg(feature = "network")]
 mod ask;
 #[cfg(feature = "network")]
+mod attach;
+#[cfg(feature = "network")]
+mod backup;
+#[cfg(feature = "network")]
 mod change;
 mod engine;
 #[cfg(feature = "network")]

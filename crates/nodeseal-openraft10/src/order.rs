@@ -3,6 +3,7 @@
 //! **Whoever can send an order controls the cluster.** Orders hold keys, and the report of `invite` holds secrets. So take orders
 //! only from authenticated operators, on a connection that nobody else can read.
 
+mod address;
 mod report;
 
 use core::fmt;
@@ -10,13 +11,16 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use nodeseal::console::Shown;
 use nodeseal::key::RecoveryCard;
 use nodeseal::secret::SecretBytes;
 use nodeseal::{RecoveryKey, UnlockKey};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use report::Escaped;
+#[cfg(all(feature = "clap", unix))]
+pub(crate) use address::check_address;
+pub(crate) use address::{address_text, parse_id, parse_node};
 pub use report::{
     Action, Failure, NodeReport, NodeStatus, Problem, Report, Role, SavedBackup, Slot, Success,
 };
@@ -28,7 +32,8 @@ const MAX_TEXT: usize = 4096;
 
 /// What an operator may ask of any node. Each order may be repeated, which finishes an interrupted one.
 ///
-/// An `id` is a raft id as text. An `address` is that of a `BasicNode`, or openraft's node in JSON. No text has over 4,096 bytes.
+/// An `id` is a raft id as text. An `address` is that of a `BasicNode`, or openraft's node in JSON. An empty address is
+/// refused, and so is white space outside JSON. No text has over 4,096 bytes.
 /// `Display` and `Debug` show no key.
 ///
 /// # Examples
@@ -129,6 +134,13 @@ pub enum Order {
     },
     /// Tests the providers of each node, and renews the slots that pass.
     Check,
+    /// Replaces a secret that the program keeps in the key file, such as a TLS key, on the node that takes the order.
+    Attach {
+        /// The attachment's name, which the program has declared.
+        name: String,
+        /// The file of the new secret.
+        file: Secret,
+    },
     /// Writes a backup on the machine of the node that takes the order.
     Backup {
         /// The backup's file. Only an older backup is replaced.
@@ -177,6 +189,33 @@ impl Order {
         self.words().1.into_iter().try_for_each(check_text)
     }
 
+    /// Returns the order's secrets, each with the words for it.
+    #[cfg(all(feature = "clap", unix))]
+    pub(crate) fn secrets_mut(&mut self) -> Vec<(&mut Secret, &'static str)> {
+        match self {
+            Self::Remove { new_key: Some(new_key), .. }
+            | Self::Rotate { new_key }
+            | Self::Confirm { new_key }
+            | Self::Leak { new_key } => vec![(new_key, "new unlock key")],
+            Self::Withdraw { key } | Self::DropRecovery { key } | Self::Unenroll { key, .. } => {
+                vec![(key, "unlock key")]
+            }
+            Self::EnrollRecovery { card, key } => vec![(card, "card"), (key, "unlock key")],
+            Self::Attach { file, .. } => vec![(file, "attachment")],
+            Self::Status
+            | Self::Invite { .. }
+            | Self::Add { .. }
+            | Self::Move { .. }
+            | Self::Remove { new_key: None, .. }
+            | Self::DeclineRecovery
+            | Self::Enroll { .. }
+            | Self::Check
+            | Self::Backup { .. }
+            | Self::BackupAlone { .. }
+            | Self::NextIncarnation => Vec::new(),
+        }
+    }
+
     /// Returns the order's name, and its arguments that are no secrets.
     fn words(&self) -> (&'static str, Vec<&str>) {
         match self {
@@ -197,6 +236,7 @@ impl Order {
             Self::Enroll { provider } => ("enroll", vec![provider]),
             Self::Unenroll { provider, .. } => ("unenroll", vec![provider]),
             Self::Check => ("check", vec![]),
+            Self::Attach { name, .. } => ("attach", vec![name]),
             Self::Backup { path } => ("backup", Vec::from_iter(path.to_str())),
             Self::BackupAlone { path } => ("backup-alone", Vec::from_iter(path.to_str())),
             Self::NextIncarnation => ("next-incarnation", vec![]),
@@ -209,7 +249,7 @@ impl fmt::Display for Order {
         let (name, arguments) = self.words();
         f.write_str(name)?;
         let mut shown = arguments.into_iter().map(|it| check_text(it).map_or("…", |()| it));
-        shown.try_for_each(|it| write!(f, " {}", Escaped(it)))
+        shown.try_for_each(|it| write!(f, " {}", Shown(it)))
     }
 }
 
@@ -219,7 +259,7 @@ impl fmt::Debug for Order {
     }
 }
 
-/// A key or a card in an [`Order`], which has an example. It holds the bytes of a file as people save it, of up to 64 KiB.
+/// A key, a card or an attachment in an [`Order`], which has an example. It holds the bytes of a file as people save it, of up to 64 KiB.
 ///
 /// It is wiped with its last clone. `Debug` does not show it, but serializing does. In JSON, it is a list of bytes.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -280,23 +320,6 @@ fn holds_key(text: &[u8]) -> bool {
     ["SWMKEY-1-", "NSRECOVERY-1", "NSSHARE-1"].into_iter().any(has)
 }
 
-pub(crate) fn parse_id<Id: DeserializeOwned>(text: &str) -> Result<Id, Failure> {
-    let id = serde_json::from_value(text.into()).or_else(|_| serde_json::from_str(text));
-    id.map_err(|_| Failure::invalid(format!("the raft id is no {}", core::any::type_name::<Id>())))
-}
-
-pub(crate) fn parse_node<Node: DeserializeOwned>(text: &str) -> Result<Node, Failure> {
-    let node = if text.starts_with('{') {
-        serde_json::from_str(text)
-    } else {
-        let basic = serde_json::json!({ "addr": text });
-        serde_json::from_value(basic).or_else(|_| serde_json::from_value(text.into()))
-    };
-    node.map_err(|_| {
-        Failure::invalid(format!("the address is no {} in JSON", core::any::type_name::<Node>()))
-    })
-}
-
 fn to_json(value: &impl Serialize) -> io::Result<SecretBytes> {
     let mut bytes = SecretBytes::new();
     serde_json::to_writer(&mut bytes, value)?;
@@ -315,13 +338,20 @@ fn from_json<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> io::Result<T> {
 }
 
 impl Report {
-    /// Returns the report as one line of JSON. After `invite`, that holds secrets. [`Report`] has an example.
+    /// Returns the report as one line of JSON, with [`Report::is_settled`] as a further field. After `invite`, that line holds
+    /// secrets. [`Report`] has an example.
     ///
     /// # Errors
     ///
     /// Fails only if the encoding does, which no report from a manager causes.
     pub fn to_json(&self) -> io::Result<SecretBytes> {
-        to_json(self)
+        #[derive(Serialize)]
+        struct WithVerdict<'a> {
+            #[serde(flatten)]
+            report: &'a Report,
+            is_settled: bool,
+        }
+        to_json(&WithVerdict { report: self, is_settled: self.is_settled() })
     }
 
     /// Reads that line. [`Report`] has an example.

@@ -2,7 +2,6 @@
 #![allow(unreachable_pub, reason = "a program of several files")]
 
 mod node;
-mod operator;
 // The tutorial's state machine.
 #[path = "../../own-state-machine/src/rows.rs"]
 mod rows;
@@ -14,7 +13,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser;
-use nodeseal_openraft10::Subcommands;
+use nodeseal::console::hide_keys;
+use nodeseal_openraft10::{OrderSocket, Subcommands, parse_arguments};
 
 use rows::{Rows, Types};
 
@@ -30,7 +30,7 @@ struct Arguments {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Runs a node until it gets SIGTERM. It reads the unlock key from standard input.
+    /// Runs a node until it gets SIGTERM. It reads the unlock key from standard input, or asks for it at a terminal.
     Run {
         /// The node's raft id.
         id: u64,
@@ -43,17 +43,17 @@ enum Command {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let Arguments { dir, command } = Arguments::parse();
+    let Arguments { dir, command } = parse_arguments();
     match command {
         Command::Operator(subcommand) => {
             let describe = |id: &str| node::describe(&dir, id);
-            let send = async |order: &[u8]| operator::send(&dir, order).await;
+            let send = async |order: &[u8]| OrderSocket::send(&dir, order).await;
             subcommand.run::<Types, _>(describe, |_keyring| Ok(Rows::default()), send).await
         }
         Command::Run { id, listen } => match node::run(&dir, id, listen).await {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
-                eprintln!("error: {error}");
+                eprintln!("error: {}", hide_keys(error));
                 ExitCode::FAILURE
             }
         },

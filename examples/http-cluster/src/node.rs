@@ -1,21 +1,19 @@
 //! A node's start and stop.
 
 use std::error::Error;
-use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::AsFd;
 use std::path::Path;
 
-use nodeseal::keyring::Way;
+use nodeseal::console::read_key;
 use nodeseal::{Identity, NodeDir};
-use nodeseal_openraft10::{Network, config, unlock};
+use nodeseal_openraft10::{Network, OrderSocket, config, unlock};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::rows::Rows;
 use crate::transport::{self, Manager, transport};
-use crate::{operator, values};
+use crate::values;
 
 /// Describes a node's directory, without touching a file.
 pub fn describe(path: &Path, id: &str) -> io::Result<NodeDir> {
@@ -27,8 +25,7 @@ pub async fn run(path: &Path, id: u64, listen: SocketAddr) -> Result<(), Box<dyn
     if !listen.ip().is_loopback() {
         return Err("this program has no TLS, so it listens only on loopback".into());
     }
-    // `io::stdin` itself would keep a copy of the key.
-    let key = Way::read_saved(File::from(io::stdin().as_fd().try_clone_to_owned()?))?;
+    let key = read_key()?;
     let (dir, rows) = (describe(path, &id.to_string())?, Rows::default());
     let (keyring, network) = (unlock(&dir, Some(key)).await?, Network::new(transport()));
     let manager =
@@ -39,8 +36,9 @@ pub async fn run(path: &Path, id: u64, listen: SocketAddr) -> Result<(), Box<dyn
         transport::routes(manager.clone()).merge(values::routes(manager.clone(), rows, dir));
     // It continues during the stop, in which a leader hands over.
     tokio::spawn(axum::serve(TcpListener::bind(listen).await?, routes).into_future());
-    tokio::spawn(operator::serve(operator::bind(path)?, manager.clone()));
+    let orders = OrderSocket::bind(&manager)?;
     eprintln!("node {id} listens on {listen}");
     terminate.recv().await;
+    drop(orders);
     Ok(manager.stop().await?)
 }

@@ -1,6 +1,7 @@
 //! Frames, calls and replies on one TLS connection. A frame is a length of four bytes, and then a message in postcard.
 
 use std::io;
+use std::os::fd::AsFd;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -104,20 +105,33 @@ impl Connection {
         replied.await?
     }
 
-    /// Replies with the result of `work`, which is dropped if the caller leaves.
+    /// Returns a test of whether the caller still waits for its reply, and is not revoked.
+    pub(crate) fn watch(&self) -> Result<impl Fn() -> bool + Sync + use<>> {
+        // Like tokio's own handle, this one does not block.
+        let tcp = std::net::TcpStream::from(self.stream.get_ref().0.as_fd().try_clone_to_owned()?);
+        let (revoked, holders) = (self.revoked.clone(), self.holders.clone());
+        // A caller sends nothing while it waits, so there is something to read only once it has gone.
+        let is_open =
+            move || tcp.peek(&mut [0]).is_err_and(|it| it.kind() == io::ErrorKind::WouldBlock);
+        Ok(move || is_open() && !revoked.refuses_any(&holders))
+    }
+
+    /// Replies with the result of `work`. That continues if the caller leaves, so that no order stops between two steps.
     pub(crate) async fn answer<T: Serialize>(
         &mut self,
         work: impl Future<Output = Result<T>>,
     ) -> Result {
-        let mut work = pin!(timeout(LONGEST, work));
+        let (mut work, mut told) = (pin!(timeout(LONGEST, work)), Ok(()));
         let reply = loop {
             match timeout(Duration::from_secs(1), &mut work).await {
-                Err(_) => self.send(&Reply::<()>::Working).await?,
+                Err(_) if told.is_ok() => told = self.send(&Reply::<()>::Working).await,
+                Err(_) => {}
                 Ok(Ok(Ok(done))) => break Reply::Done(done),
                 Ok(Ok(Err(error))) => break Reply::Failed(error.to_string()),
                 Ok(Err(_)) => break Reply::Failed("it has not ended in ten minutes".to_owned()),
             }
         };
+        told?;
         self.send(&reply).await
     }
 }

@@ -1,11 +1,14 @@
 //! Making a node, once in its life.
 
-use std::io;
+use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
+use nodeseal::Store;
+use nodeseal::console::{encode_invitation, find_invitation, print_secret};
+use nodeseal::hazmat::sha256;
 use nodeseal::keyring::WayError;
+use nodeseal::secret::SecretBytes;
 use nodeseal::store::StoreBackup;
-use nodeseal::{RecoveryKey, Store};
 use nodeseal_openraft10::{CreateError, found, join, restore_with};
 use openraft::BasicNode;
 use serde::{Deserialize, Serialize};
@@ -17,6 +20,8 @@ use crate::rows::{Rows, Types};
 use crate::tls::Credentials;
 use crate::vault::{ENROLL, PROVIDER, Vault};
 use crate::{Error, Result};
+
+const NAME: &str = "kv-server-invitation";
 
 /// All that a new node needs from the operator. It travels through a pipe, so that no file holds its TLS key.
 #[derive(Serialize, Deserialize)]
@@ -33,10 +38,38 @@ pub(crate) enum Origin {
     Restore { address: String, backup: PathBuf, backup_key: Secret, new_key: Secret },
 }
 
+impl Invitation {
+    /// Prints one line of text, which ends in a checksum.
+    pub(crate) fn print(&self) -> Result {
+        if io::stdout().is_terminal() {
+            return Err("the output holds keys: pipe it into `kv-server create`".into());
+        }
+        let mut bytes = postcard::to_io(self, SecretBytes::new())?;
+        bytes.extend_from_slice(&sha256(bytes.expose()));
+        Ok(print_secret(encode_invitation(NAME, bytes.expose()).expose())?)
+    }
+
+    fn read() -> Result<Self> {
+        if io::stdin().is_terminal() {
+            return Err(
+                "the input holds keys: pipe it in from `found`, `invite` or `restore`".into()
+            );
+        }
+        let input = files::read_stdin()?;
+        let found = find_invitation(NAME, input.expose(), |bytes| {
+            let (fields, sum) = bytes.split_last_chunk()?;
+            postcard::from_bytes(fields).ok().filter(|_| sha256(fields) == *sum)
+        });
+        // Version 0.3.0 printed the fields in binary.
+        let found = found.or_else(|error| postcard::from_bytes(input.expose()).or(Err(error)));
+        Ok(found.map_err(|error| {
+            format!("the input is not the output of `found`, `invite` or `restore`: {error}")
+        })?)
+    }
+}
+
 pub(crate) fn create(path: &Path, vault: &Vault) -> Result {
-    let invitation = postcard::from_bytes(files::read_stdin()?.expose());
-    let Invitation { id, identity, origin } =
-        invitation.or(Err("the input is not the output of `found`, `invite` or `restore`"))?;
+    let Invitation { id, identity, origin } = Invitation::read()?;
     let (dir, own) =
         (vault.add_to(node::describe(path, id)?), Credentials::new(identity.0.expose())?.holder);
     let attachments = [(ATTACHMENT, identity.0.expose())];
@@ -61,11 +94,8 @@ pub(crate) fn create(path: &Path, vault: &Vault) -> Result {
             finish(join(&dir, invitation, &attachments), cutoffs)
         }
         Origin::Restore { address, backup, backup_key, new_key } => {
-            let backup = match RecoveryKey::from_saved(backup_key.0.expose()) {
-                Ok(key) => StoreBackup::open(backup)?.unlock(&key),
-                Err(_) => StoreBackup::open(backup)?.unlock(&backup_key.to_key()?),
-            };
-            let backup = backup
+            let backup = StoreBackup::open(backup)?
+                .unlock_saved(backup_key.0.expose())
                 .map_err(|error| format!("the backup does not open with its key file: {error}"))?;
             let create = |protector| {
                 let store = dir.create(protector, &attachments)?;

@@ -1,13 +1,14 @@
 //! Reading and writing secrets, without a copy in a buffer that is not wiped.
 
 use std::fs::File;
-use std::io::{self, IsTerminal, Read, Write};
+use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
 
 use nodeseal::UnlockKey;
-use nodeseal::key::SavedKey;
+use nodeseal::console::read_file;
+use nodeseal::keyring::Way;
 use nodeseal::secret::SecretBytes;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
@@ -24,17 +25,16 @@ pub(crate) struct Secret(#[serde(with = "nodeseal::secret::exposed")] pub(crate)
 impl Secret {
     /// Reads the unlock key in a file.
     pub(crate) fn unlock_key(path: &Path) -> Result<Self> {
-        let key = UnlockKey::from_saved(read(path)?.expose()).map_err(|it| at(path, it))?;
+        let saved = read_file(path, "unlock key").map_err(|it| at(path, it))?;
+        let key = UnlockKey::from_saved(saved.expose()).map_err(|it| at(path, it))?;
         Ok(Self(key.to_text().as_bytes().into()))
     }
 
-    /// Reads the unlock key or the recovery key in a file.
+    /// Reads a file that has the unlock key, the recovery key or both.
     pub(crate) fn any_key(path: &Path) -> Result<Self> {
-        match SavedKey::find(read(path)?.expose()).map_err(|it| at(path, it))? {
-            SavedKey::Unlock(key) => Ok(Self(key.to_text().as_bytes().into())),
-            SavedKey::Recovery(key) => Ok(Self(key.to_text().as_bytes().into())),
-            SavedKey::Both(_) => Err(at(path, "it has two keys: pass a file with one").into()),
-        }
+        let saved = read_file(path, "backup's key").map_err(|it| at(path, it))?;
+        Way::read_saved(saved.expose()).map_err(|it| at(path, it))?;
+        Ok(Self(saved))
     }
 
     pub(crate) fn to_key(&self) -> Result<UnlockKey> {
@@ -88,20 +88,23 @@ fn read_all(mut file: File) -> io::Result<SecretBytes> {
     if len > MAX_INPUT { Err(io::Error::other("the input exceeds 1 MiB")) } else { Ok(bytes) }
 }
 
-pub(crate) fn write_stdout(secret: &SecretBytes) -> Result {
-    if io::stdout().is_terminal() {
-        return Err("the output holds keys: pipe it into `kv-server create`".into());
-    }
-    Ok(File::from(io::stdout().as_fd().try_clone_to_owned()?).write_all(secret.expose())?)
-}
-
 /// Writes a new file durably, for its owner alone. It never replaces one, which may be the last copy of a key.
 pub(crate) fn create(path: &Path, bytes: &[u8]) -> Result {
     write(path, bytes, |file| file.persist_noclobber(path))
 }
 
+/// Replaces a file that has no secret. Root gives it to the owner of its directory, who reads it at the next start.
 pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result {
-    write(path, bytes, |file| file.persist(path))
+    write(path, bytes, |file| {
+        if rustix::process::geteuid().is_root()
+            && let Ok(dir) = path.with_file_name(".").metadata()
+            && dir.uid() != 0
+        {
+            // A root without that privilege keeps the file.
+            let _ = fchown(&file, Some(dir.uid()), Some(dir.gid()));
+        }
+        file.persist(path)
+    })
 }
 
 fn write(

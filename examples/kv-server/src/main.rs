@@ -20,12 +20,11 @@ mod tls;
 mod vault;
 
 use std::cell::LazyCell;
-use std::io::{Write, stdout};
 use std::process::ExitCode;
 
-use clap::Parser;
-use nodeseal::secret::SecretBytes;
+use nodeseal::console::{hide_keys, print, read_file};
 use nodeseal::{RecoveryKey, UnlockKey};
+use nodeseal_openraft10::parse_arguments;
 
 use args::{Args, Command};
 use authority::{Role, node_name};
@@ -42,7 +41,8 @@ type Result<T = (), E = Error> = std::result::Result<T, E>;
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let result = run(Args::parse()).await.map_err(|error| log::line(format!("error: {error}")));
+    let result = run(parse_arguments()).await;
+    let result = result.map_err(|error| log::line(format!("error: {}", hide_keys(error))));
     log::flush();
     result.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
@@ -61,10 +61,9 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
     let remote = LazyCell::new(|| Remote::new(identity.as_deref(), role, &nodes));
     let remote = || remote.as_ref().map_err(ToString::to_string);
     let order = async |order| remote()?.any::<Answer>(&order).await;
-    let invite = |id, identity, origin| {
-        let invitation = Invitation { id, identity: Secret(identity), origin };
-        files::write_stdout(&postcard::to_io(&invitation, SecretBytes::new())?)
-    };
+    let give = async |it| show(order(it).await?);
+    let invite =
+        |id, identity, origin| Invitation { id, identity: Secret(identity), origin }.print();
     match command {
         Command::NewCa { file } => authority::create(&file),
         Command::NewKey { file } => {
@@ -113,37 +112,33 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
             let dir = vault.add_to(node::describe(&dir, id)?);
             server::run(dir, id, listen, http, with_key || !vault.is_set()).await
         }
-        Command::Add { node } => order(Order::Add(node.id, node.address)).await.map(drop),
-        Command::Move { node } => show(order(Order::Move(node.id, node.address)).await?),
+        Command::Add { node } => give(Order::Add(node.id, node.address)).await,
+        Command::Move { node } => give(Order::Move(node.id, node.address)).await,
         Command::Remove { id } => {
-            order(Order::Remove(id)).await?;
+            let answer = order(Order::Remove(id)).await?;
             // Or a list of nodes that still has it would get it the next unlock key.
-            remote()?.tls.revoked.add(&[(node_name(id), u64::MAX)].into())
+            remote()?.tls.revoked.add(&[(node_name(id), u64::MAX)].into())?;
+            show(answer)
         }
         Command::Status => ask_all(remote()?, &Order::Status).await,
         Command::Duties => ask_all(remote()?, &Order::Duties).await,
-        Command::Rotate { new_key_file: it } => {
-            order(Order::Rotate(Secret::unlock_key(&it)?)).await.map(drop)
-        }
+        Command::Rotate { new_key_file: it } => give(Order::Rotate(Secret::unlock_key(&it)?)).await,
         Command::Confirm { new_key_file: it } => {
-            order(Order::Confirm(Secret::unlock_key(&it)?)).await.map(drop)
+            give(Order::Confirm(Secret::unlock_key(&it)?)).await
         }
-        Command::Leak { new_key_file: it } => {
-            show(order(Order::Leak(Secret::unlock_key(&it)?)).await?)
-        }
+        Command::Leak { new_key_file: it } => give(Order::Leak(Secret::unlock_key(&it)?)).await,
         Command::DropRecovery { key_file: it } => {
-            order(Order::DropRecovery(Secret::unlock_key(&it)?)).await.map(drop)
+            give(Order::DropRecovery(Secret::unlock_key(&it)?)).await
         }
         Command::EnrollRecovery { card_file, key_file } => {
-            let (card, key) = (Secret(files::read(&card_file)?), Secret::unlock_key(&key_file)?);
-            order(Order::EnrollRecovery { card, key }).await.map(drop)
+            let card = read_file(&card_file, "card").map_err(|it| files::at(&card_file, it))?;
+            let (card, key) = (Secret(card), Secret::unlock_key(&key_file)?);
+            give(Order::EnrollRecovery { card, key }).await
         }
-        Command::DeclineRecovery => order(Order::DeclineRecovery).await.map(drop),
-        Command::Enroll => show(order(Order::Enroll).await?),
-        Command::Unenroll { key_file: it } => {
-            show(order(Order::Unenroll(Secret::unlock_key(&it)?)).await?)
-        }
-        Command::Check => show(order(Order::Check).await?),
+        Command::DeclineRecovery => give(Order::DeclineRecovery).await,
+        Command::Enroll => give(Order::Enroll).await,
+        Command::Unenroll { key_file: it } => give(Order::Unenroll(Secret::unlock_key(&it)?)).await,
+        Command::Check => give(Order::Check).await,
         Command::Renew { id } => {
             let remote = remote()?;
             let node = nodes.iter().find(|it| it.id == id).ok_or("--nodes lacks this id")?;
@@ -179,7 +174,7 @@ async fn run(Args { ca, identity, nodes, command }: Args) -> Result {
         Command::Get { name, stale } => {
             let get = if stale { Request::Peek(name) } else { Request::Get(name) };
             let value: Option<String> = remote()?.any(&get).await?;
-            Ok(write!(stdout(), "{}", value.ok_or("nothing is stored under this name")?)?)
+            Ok(print(&value.ok_or("nothing is stored under this name")?)?)
         }
     }
 }
@@ -188,20 +183,20 @@ fn show(answer: Answer) -> Result {
     let Answer::Text(text) = answer else {
         return Err("the node has not answered with a text".into());
     };
-    Ok(text.lines().try_for_each(|line| writeln!(stdout(), "{line}"))?)
+    Ok(print(&String::from_iter(text.lines().map(|line| format!("{line}\n"))))?)
 }
 
 /// Prints each node's answer. It fails if one gives none, or needs a restart.
 async fn ask_all(remote: &Remote, order: &Order) -> Result {
-    let (mut silent, mut broken) = (0, 0);
+    let (mut report, mut silent, mut broken) = (String::new(), 0, 0);
     for node in &remote.nodes {
         match remote.one(node, order).await {
             Ok((text, _)) if text.is_empty() => {
-                writeln!(stdout(), "node {}: nothing is pending", node.id)?
+                report += &format!("node {}: nothing is pending\n", node.id);
             }
             Ok((text, needs_restart)) => {
                 broken += usize::from(needs_restart);
-                text.lines().try_for_each(|it| writeln!(stdout(), "node {}: {it}", node.id))?
+                report.extend(text.lines().map(|it| format!("node {}: {it}\n", node.id)));
             }
             Err(error) => {
                 log::line(error);
@@ -209,6 +204,7 @@ async fn ask_all(remote: &Remote, order: &Order) -> Result {
             }
         }
     }
+    print(&report)?;
     match (silent, broken) {
         (0, 0) => Ok(()),
         (0, _) => Err(format!("{broken} of the nodes must be restarted").into()),

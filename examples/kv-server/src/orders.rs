@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use nodeseal::cluster::Duty;
+use nodeseal::console::Shown;
 use nodeseal::id::NodeId;
 use nodeseal::keyring::Exposed;
 use nodeseal_openraft10::MemberRefusal;
@@ -63,11 +64,17 @@ pub(crate) enum Answer {
     Broken(String),
 }
 
-/// Returns `None` if another node must answer. `by` names the operator, for the audit files.
-pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option<Answer>> {
+/// Returns `None` if another node must answer. `by` names the operator, for the audit files. An order that has changed
+/// nothing ends once `is_awaited` returns `false`.
+pub(crate) async fn answer(
+    node: &Node,
+    by: &str,
+    order: Order,
+    is_awaited: &(dyn Fn() -> bool + Sync),
+) -> Result<Option<Answer>> {
     let (manager, text) = (&node.manager, |text: String| Ok(Some(Answer::Text(text))));
-    let give = async |order| manager.operate(by, order).await.outcome;
-    let give_all = async |order| results(&manager.operate(by, order).await).and_then(text);
+    let operate = |order| manager.operate_while(by, order, is_awaited);
+    let give = async |order| results(&operate(order).await).and_then(text);
     let revoke = |name, before| node.submit(Command::Revoke([(name, before)].into()));
     match order {
         Order::Status => {
@@ -83,7 +90,7 @@ pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option
                     .map(|it| if pending(it) { "action_pending: see `duties`" } else { it }),
             );
             lines.dedup();
-            return Ok(Some(answer(format!("{}\n{}", members::describe(node), lines.join("\n")))));
+            Ok(Some(answer(format!("{}\n{}", members::describe(node), lines.join("\n")))))
         }
         Order::Duties => {
             in_time(manager.barrier()).await??;
@@ -96,9 +103,11 @@ pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option
                 node.dir.health().problems().any(|(kind, _)| kind == "provider_failed");
             let vault = "Vault would not unlock it: see `status`, and unless you have shut Vault out, `enroll` it";
             let lines = lines.chain(is_locked_out.then(|| vault.to_owned()));
-            return text(Vec::from_iter(strays.chain(lines)).join("\n"));
+            text(Vec::from_iter(strays.chain(lines)).join("\n"))
         }
-        Order::Renew(identity) => renew(node, identity).await?,
+        // This node may have been frozen since the order was sent.
+        _ if !is_awaited() => Ok(None),
+        Order::Renew(identity) => renew(node, identity).await.and_then(|()| text(String::new())),
         Order::Backup { path, alone } if alone || node.dir.health().is_ready() => {
             let path = std::path::absolute(path)?;
             let order = if alone {
@@ -106,38 +115,30 @@ pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option
             } else {
                 ClusterOrder::Backup { path }
             };
-            let mut report = manager.operate(by, order).await;
+            let mut report = operate(order).await;
             report.nodes.clear();
             let said = report.to_string();
             report.outcome?;
-            return text(said);
+            text(said)
         }
-        Order::Backup { .. } => return Ok(None),
-        _ if !node.dir.health().is_ready() => return Ok(None),
-        Order::Rotate(key) => drop(give(ClusterOrder::Rotate { new_key: key.0.into() }).await?),
-        Order::Confirm(key) => drop(give(ClusterOrder::Confirm { new_key: key.0.into() }).await?),
-        Order::Leak(key) => return give_all(ClusterOrder::Leak { new_key: key.0.into() }).await,
-        Order::EnrollRecovery { card, key } => drop(
-            give(ClusterOrder::EnrollRecovery { card: card.0.into(), key: key.0.into() }).await?,
-        ),
-        Order::DropRecovery(key) => {
-            drop(give(ClusterOrder::DropRecovery { key: key.0.into() }).await?)
+        Order::Backup { .. } => Ok(None),
+        _ if !node.dir.health().is_ready() => Ok(None),
+        Order::Rotate(key) => give(ClusterOrder::Rotate { new_key: key.0.into() }).await,
+        Order::Confirm(key) => give(ClusterOrder::Confirm { new_key: key.0.into() }).await,
+        Order::Leak(key) => give(ClusterOrder::Leak { new_key: key.0.into() }).await,
+        Order::EnrollRecovery { card, key } => {
+            give(ClusterOrder::EnrollRecovery { card: card.0.into(), key: key.0.into() }).await
         }
-        Order::DeclineRecovery => drop(give(ClusterOrder::DeclineRecovery).await?),
-        Order::Enroll => {
-            return give_all(ClusterOrder::Enroll { provider: PROVIDER.to_owned() }).await;
-        }
+        Order::DropRecovery(key) => give(ClusterOrder::DropRecovery { key: key.0.into() }).await,
+        Order::DeclineRecovery => give(ClusterOrder::DeclineRecovery).await,
+        Order::Enroll => give(ClusterOrder::Enroll { provider: PROVIDER.to_owned() }).await,
         Order::Unenroll(key) => {
-            return give_all(ClusterOrder::Unenroll {
-                provider: PROVIDER.to_owned(),
-                key: key.0.into(),
-            })
-            .await;
+            give(ClusterOrder::Unenroll { provider: PROVIDER.to_owned(), key: key.0.into() }).await
         }
-        Order::Check => return give_all(ClusterOrder::Check).await,
+        Order::Check => give(ClusterOrder::Check).await,
         Order::Invite(id) => {
             let Success::Invited(invitation) =
-                give(ClusterOrder::Invite { id: id.to_string() }).await?
+                operate(ClusterOrder::Invite { id: id.to_string() }).await.outcome?
             else {
                 return Err("the cluster has not answered with an invitation".into());
             };
@@ -149,16 +150,12 @@ pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option
             // This revokes nothing new. It records the id, so that a node which never joins is not forgotten.
             let before = cutoffs.get(ALL_NODES).copied().unwrap_or(0);
             let Some(()) = revoke(name, before).await? else { return Ok(None) };
-            return Ok(Some(Answer::Invited { invitation: Secret(invitation.encode()?), cutoffs }));
+            Ok(Some(Answer::Invited { invitation: Secret(invitation.encode()?), cutoffs }))
         }
-        Order::Add(id, address) => {
-            drop(give(ClusterOrder::Add { id: id.to_string(), address }).await?)
-        }
-        Order::Move(id, address) => {
-            return give_all(ClusterOrder::Move { id: id.to_string(), address }).await;
-        }
+        Order::Add(id, address) => give(ClusterOrder::Add { id: id.to_string(), address }).await,
+        Order::Move(id, address) => give(ClusterOrder::Move { id: id.to_string(), address }).await,
         // It could not revoke itself afterward.
-        Order::Remove(id) if id == node.id => return Ok(None),
+        Order::Remove(id) if id == node.id => Ok(None),
         Order::Remove(id) => {
             let (name, was_invited) =
                 (node_name(id), node.tls.revoked.cutoffs().contains_key(&node_name(id)));
@@ -169,33 +166,38 @@ pub(crate) async fn answer(node: &Node, by: &str, order: Order) -> Result<Option
                 name: Some(name.clone()),
                 never_run: true,
             };
-            match give(order).await {
-                Err(Failure::Members(MemberRefusal::UnknownId)) if was_invited => {}
-                removed => drop(removed?),
-            }
+            let report = operate(order).await;
+            let advice = match report.outcome {
+                Err(Failure::Members(MemberRefusal::UnknownId)) if was_invited => String::new(),
+                _ => results(&report)?,
+            };
             if !matches!(revoke(name, u64::MAX).await, Ok(Some(()))) {
                 return Err(
                     format!("node {id} is no member, but not yet revoked, so repeat this").into()
                 );
             }
+            text(advice)
         }
         Order::Revoke(name, _) if name == by => {
-            return Err("another operator must revoke your certificate".into());
+            Err("another operator must revoke your certificate".into())
         }
         Order::Revoke(name, before) => {
-            let Some(()) = revoke(name, before).await? else { return Ok(None) };
+            // Any wait for a leader comes before the last look at the operator.
+            if !matches!(in_time(manager.barrier()).await, Ok(Ok(()))) || !is_awaited() {
+                return Ok(None);
+            }
+            Ok(revoke(name, before).await?.map(|()| Answer::Text(String::new())))
         }
     }
-    text(String::new())
 }
 
 /// Returns what an order has done on each node, and what it leaves to the operator.
 fn results(report: &Report) -> Result<String> {
     let results = report.nodes.iter().filter_map(|node| match node.result.as_ref()? {
-        Ok(done) => Some(format!("node {}: {}", node.id, done.escape_debug())),
-        Err(why) => Some(format!("node {} has failed: {}", node.id, why.escape_debug())),
+        Ok(done) => Some(format!("node {}: {}", node.id, Shown(done))),
+        Err(why) => Some(format!("node {} has failed: {}", node.id, Shown(why))),
     });
-    let advice = report.advice.iter().map(|it| format!("next: {}", it.text));
+    let advice = report.advice.iter().map(|it| format!("next: {}", Shown(&it.text)));
     let lines = Vec::from_iter(results.chain(advice)).join("\n");
     match &report.outcome {
         Ok(_) => Ok(lines),

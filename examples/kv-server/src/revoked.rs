@@ -113,6 +113,10 @@ impl Revoked {
         Ok(())
     }
 
+    pub(crate) fn refuses_any(&self, holders: &[Holder]) -> bool {
+        holders.iter().any(|it| refuses(&self.cutoffs.borrow(), it))
+    }
+
     /// Waits until one of the `holders` is revoked.
     pub(crate) async fn until_any(&self, holders: &[Holder]) {
         let mut changes = self.cutoffs.subscribe();

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use nodeseal::NodeDir;
-use nodeseal::keyring::Way;
+use nodeseal::console::read_key;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::signal::unix::{SignalKind, signal};
@@ -15,7 +15,7 @@ use crate::authority::Role;
 use crate::connection::Connection;
 use crate::node::Node;
 use crate::ports::{self, Seats, accept, bind, share};
-use crate::{Result, clients, files, log, orders, peers};
+use crate::{Result, clients, log, orders, peers};
 
 pub(crate) async fn run(
     dir: NodeDir,
@@ -29,7 +29,7 @@ pub(crate) async fn run(
     tokio::spawn(accept(bind(http).await?, share(1), move |tcp, _| probe(probed.clone(), tcp)));
     let key = if reads_key {
         log::line(format!("node {id} waits for the unlock key on its standard input"));
-        let key = Way::read_saved(block_in_place(files::read_stdin)?.expose());
+        let key = block_in_place(read_key);
         Some(key.map_err(|error| format!("the standard input has no key: {error}"))?)
     } else {
         None
@@ -77,7 +77,8 @@ async fn serve(node: Node, mut from: Connection) -> Result {
             Role::Node => peers::serve(&node.manager, &mut from).await?,
             Role::Operator => {
                 let order = from.receive().await?;
-                from.answer(orders::answer(&node, &caller.name, order)).await?;
+                let is_awaited = from.watch()?;
+                from.answer(orders::answer(&node, &caller.name, order, &is_awaited)).await?;
             }
             Role::Client => {
                 let request = from.receive().await?;

@@ -1,7 +1,8 @@
 //! The calls that operators make to a manager, over the socket in its directory.
 //!
-//! Any process that can open the socket is an operator: only the owner of the directory can.
+//! The manager's own user and root are its operators. A connection carries one call.
 
+use std::io::ErrorKind;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
@@ -116,10 +117,27 @@ pub async fn call(dir: &Path, call: &Call<'_>) -> Result<Reply> {
             true => "start one with this --dir, or read its standard error to see why it ended",
             false => "the directory does not exist: check --dir and the current directory",
         };
-        let text = format!("no manager answers in {}: {error}; {advice}", dir.display());
+        let text = match socket_fault(&error) {
+            Some(fault) => format!("the manager in {} was not reached: {fault}", dir.display()),
+            None => format!("no manager answers in {}: {error}; {advice}", dir.display()),
+        };
         std::io::Error::new(error.kind(), text)
     })?;
-    wire::send(&mut stream, call).await?;
-    let reply: Result<Reply, String> = wire::decode(wire::receive(&mut stream).await?.expose())?;
-    Ok(reply?)
+    // A manager that refuses the connection does not read the call, and its reply says why.
+    let sent = wire::send(&mut stream, call).await;
+    let reply = wire::receive(&mut stream).await.map_err(|error| sent.err().unwrap_or(error))?;
+    Ok(wire::decode::<Result<Reply, String>>(reply.expose())??)
+}
+
+/// Explains an error of the socket that says nothing about the manager.
+pub(crate) fn socket_fault(error: &std::io::Error) -> Option<&'static str> {
+    match error.kind() {
+        ErrorKind::InvalidInput => Some(
+            "the path is too long for a socket, whose limit is about 100 bytes: pass a relative --dir",
+        ),
+        ErrorKind::PermissionDenied => {
+            Some("the access is denied, so use the manager's user or root")
+        }
+        _ => None,
+    }
 }

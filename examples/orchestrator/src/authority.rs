@@ -188,13 +188,33 @@ impl Parts<'_> {
     }
 }
 
+/// Finds the join token for nodes of this role in a file as people save it: in quotes, after a name, or amid other text.
+pub(crate) fn find_token(role: Role, saved: &[u8]) -> Result<SecretBytes> {
+    let text = nodeseal::key::decode_saved(saved).0;
+    let lines =
+        std::str::from_utf8(text.expose())?.lines().filter(|it| !it.trim_start().starts_with('#'));
+    // JSON escapes its line breaks.
+    let words = lines
+        .flat_map(|line| line.split("\\n"))
+        .flat_map(|line| line.split(|c: char| !c.is_ascii_alphanumeric() && c != '-'));
+    let mut tokens = words.filter(|word| read_token(role, word).is_ok_and(|root| root.len() == 64));
+    let token = tokens.next().ok_or_else(|| no_token(role))?;
+    if tokens.any(|other| Sha256::digest(other) != Sha256::digest(token)) {
+        return Err("the input has several join tokens: pass only the current one".into());
+    }
+    Ok(token.as_bytes().into())
+}
+
+fn no_token(role: Role) -> crate::Error {
+    let role = role.name();
+    format!("this is not a {role}'s join token: get one with `swarm join-token {role}`").into()
+}
+
 /// Returns the SHA-256 of the authority's certificate, from a join token for nodes of this role.
 pub(crate) fn read_token(role: Role, token: &str) -> Result<String> {
-    let (mut parts, role) = (token.split('-'), role.name());
-    let root = parts.next().filter(|first| *first == role).and_then(|_| parts.next());
-    root.map(str::to_owned).ok_or_else(|| {
-        format!("this is not a {role}'s join token: get one with `swarm join-token {role}`").into()
-    })
+    let mut parts = token.split('-');
+    let root = parts.next().filter(|first| *first == role.name()).and_then(|_| parts.next());
+    root.map(str::to_owned).ok_or_else(|| no_token(role))
 }
 
 /// Checks the number of seconds for which certificates are to be valid.

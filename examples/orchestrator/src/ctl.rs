@@ -7,11 +7,12 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, ValueEnum};
+use nodeseal::console::{self, print_secret, read_stdin};
 use nodeseal::secret::SecretBytes;
 use nodeseal::{Identity, UnlockKey};
 
 use crate::api::{Call, Reply, call};
-use crate::authority::{check_lifetime, check_name};
+use crate::authority::{check_lifetime, check_name, find_token};
 use crate::{Error, Result, Role};
 
 /// A command for a manager on this machine.
@@ -288,10 +289,14 @@ impl Ctl {
                 ask(init(Some(&key))).await.map_err(keep_keys)
             }
             Swarm::Join { node, manager } => {
-                ask(Call::Join { node, token: text(&read_text()?)?, manager }).await
+                let token = find_token(Role::Manager, read_input("join token")?.expose())?;
+                ask(Call::Join { node, token: str::from_utf8(token.expose())?, manager }).await
             }
-            Swarm::JoinToken { role } => ask(Call::Token(*role)).await,
-            Swarm::Unlock => ask(Call::Unlock { unlock_key: text(&read_text()?)? }).await,
+            Swarm::JoinToken { role } => match call(&self.dir, &Call::Token(*role)).await? {
+                Reply::Text(token) => Ok(print_line(&token)?),
+                _ => Err("the manager has not answered with a token".into()),
+            },
+            Swarm::Unlock => ask(Call::Unlock { unlock_key: &read_key()? }).await,
             Swarm::Update { autolock: Switch::Off } => {
                 ask(Call::Autolock { unlock_key: None }).await
             }
@@ -302,7 +307,7 @@ impl Ctl {
             }
             Swarm::Duties => ask(Call::Duties).await,
             Swarm::UnlockKey { what: KeyChange::Confirm } => {
-                ask(Call::ConfirmUnlockKey { unlock_key: text(&read_text()?)? }).await?;
+                ask(Call::ConfirmUnlockKey { unlock_key: &read_key()? }).await?;
                 self.remind().await
             }
             Swarm::UnlockKey { what } => {
@@ -320,9 +325,15 @@ impl Ctl {
             }
             Swarm::Ca { rotate } => ask(Call::Authority { rotate: *rotate }).await,
             Swarm::Restore { node, backup } => {
-                let (backup, key) = (std::path::absolute(backup)?, read()?);
+                let (backup, key) = (
+                    std::path::absolute(backup)?,
+                    read_stdin("backup's unlock key, if it has one")?,
+                );
                 let backup = backup.to_str().ok_or("the path is not UTF-8")?;
-                let unlock_key = Some(text(&key)?).filter(|key| !key.is_empty());
+                let key = (!key.expose().trim_ascii().is_empty())
+                    .then(|| UnlockKey::from_saved(key.expose()));
+                let key = key.transpose()?.map(|key| key.to_text());
+                let unlock_key = key.as_deref().map(String::as_str);
                 ask(Call::Restore { node, backup, unlock_key }).await
             }
         }
@@ -349,7 +360,7 @@ impl Ctl {
             Some(path) => save(path, &key).map_err(|error| {
                 format!("cannot create {}: {error}; choose another --key-to", path.display())
             })?,
-            None => writeln!(io::stdout(), "{}", *key)?,
+            None => print_line(&key)?,
         }
         Ok(key)
     }
@@ -377,15 +388,26 @@ fn payload(input: Option<&str>) -> Result<SecretBytes> {
     Ok(read()?)
 }
 
-/// Reads a key or a token from standard input.
-fn read_text() -> Result<SecretBytes> {
-    let bytes = read()?;
-    match text(&bytes)? {
-        "" => {
-            Err("standard input is empty: redirect it from the file with the key or token".into())
-        }
-        _ => Ok(bytes),
+/// Reads a key or a token from standard input. A terminal does not show it.
+fn read_input(what: &str) -> Result<SecretBytes> {
+    let bytes = read_stdin(what)?;
+    if bytes.expose().trim_ascii().is_empty() {
+        return Err(
+            "standard input is empty: redirect it from the file with the key or token".into()
+        );
     }
+    Ok(bytes)
+}
+
+fn read_key() -> Result<impl Deref<Target = String>> {
+    Ok(UnlockKey::from_saved(read_input("unlock key")?.expose())?.to_text())
+}
+
+/// Prints a key or a token. Unlike a report, it fails if nobody reads it.
+fn print_line(secret: &str) -> io::Result<()> {
+    let mut line = SecretBytes::from(secret.as_bytes());
+    line.extend_from_slice(b"\n");
+    print_secret(line.expose())
 }
 
 fn read() -> io::Result<SecretBytes> {
@@ -402,28 +424,25 @@ fn read() -> io::Result<SecretBytes> {
     Ok(bytes)
 }
 
-fn text(bytes: &SecretBytes) -> Result<&str> {
-    Ok(std::str::from_utf8(bytes.expose())?.trim())
-}
-
 fn words(words: &[String]) -> Vec<&str> {
     words.iter().map(String::as_str).collect()
 }
 
 fn print(reply: Reply) -> Result<()> {
-    let mut out = io::stdout().lock();
+    let mut out = String::new();
     match reply {
         Reply::Done => {}
-        Reply::Text(text) => writeln!(out, "{}", text.trim_end())?,
+        Reply::Text(text) => out = format!("{}\n", text.trim_end()),
         Reply::Table(rows) => {
             let columns = rows.first().map_or(0, Vec::len);
             let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
             let widths: Vec<_> = (0..columns).map(width).collect();
             for row in &rows {
                 let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}"));
-                writeln!(out, "{}", cells.collect::<Vec<_>>().join("  ").trim_end())?;
+                out += cells.collect::<Vec<_>>().join("  ").trim_end();
+                out.push('\n');
             }
         }
     }
-    Ok(())
+    Ok(console::print(&out)?)
 }

@@ -69,13 +69,7 @@ fn say(text: &str) {
 ///
 /// Returns the first error, with a message for the user.
 pub fn main() -> Result<()> {
-    // A usage error would repeat it.
-    if std::env::args_os().any(|argument| argument.to_string_lossy().contains("SWMKEY-")) {
-        return Err("a key was passed as an argument, where other users can see it: pass it on \
-            standard input instead, and rotate it"
-            .into());
-    }
-    let what = Command::parse().what;
+    let Command { what } = nodeseal_openraft10::parse_arguments();
     // A core dump would contain secrets.
     nix::sys::prctl::set_dumpable(false)?;
     // It unshares its mount namespace, which a process with threads cannot do.

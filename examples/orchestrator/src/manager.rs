@@ -1,7 +1,7 @@
 //! A manager: a daemon that is new, locked or running.
 
 use std::fs::{self, DirBuilder, File, Permissions};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -19,7 +19,7 @@ use nodeseal::{Alert, Identity, Keyring, LockPolicy, LockRecord, NodeDir, Protec
 use nodeseal_openraft10::unlock;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Config, RaftMetrics, SnapshotPolicy};
-use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
+use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -32,6 +32,7 @@ mod network;
 mod operator;
 mod peers;
 mod server;
+mod socket;
 #[cfg(test)]
 mod tests;
 
@@ -42,6 +43,7 @@ use crate::tls::{Connection, Papers, Tls};
 use crate::{Result, wire};
 pub(crate) use enroll::LIFETIME;
 use network::Network;
+use socket::Operator;
 
 type Manager = nodeseal_openraft10::Manager<Types, nodeseal_openraft10::Network<Network>>;
 
@@ -151,19 +153,12 @@ pub(crate) async fn run(settings: Settings) -> Result<()> {
     if let Some(address) = &daemon.settings.metrics {
         daemon.listen(address, Running::report_metrics).await?;
     }
-    let _ = fs::remove_file(&socket);
-    let operators = UnixListener::bind(&socket)?;
+    let operators = socket::bind(&socket)?;
     daemon.begin().await?;
     if !daemon.settings.operator_only {
         tokio::spawn(Arc::clone(&daemon).ask_peers());
     }
-    loop {
-        match operators.accept().await {
-            Ok((stream, _)) => drop(tokio::spawn(Arc::clone(&daemon).serve(stream))),
-            // There are too many open files, for example.
-            Err(_) => sleep(PAUSE).await,
-        }
-    }
+    daemon.serve_operators(operators).await
 }
 
 impl Daemon {
@@ -241,27 +236,15 @@ impl Daemon {
         Ok(())
     }
 
-    async fn serve(self: Arc<Self>, mut stream: UnixStream) {
-        let by = stream.peer_cred().map(|who| format!("uid {}", who.uid())).unwrap_or_default();
-        while let Ok(bytes) = wire::receive(&mut stream).await {
-            let reply: Answer<Reply> = match wire::decode(bytes.expose()) {
-                Ok(call) => self.answer(&by, call).await.map_err(|error| with_advice(&error)),
-                Err(error) => Err(error.to_string()),
-            };
-            if wire::send(&mut stream, &reply).await.is_err() {
-                return;
-            }
-        }
-    }
-
-    async fn answer(&self, by: &str, call: Call<'_>) -> Result<Reply> {
+    async fn answer(&self, operator: &Operator<'_>, call: Call<'_>) -> Result<Reply> {
         let begins = matches!(call, Call::Init { .. } | Call::Restore { .. });
         let mut phase = self.phase.lock().await;
+        operator.check_waits()?;
         let running = match (&*phase, call) {
             (Phase::Running(running), call) => {
                 let running = Arc::clone(running);
                 drop(phase);
-                return running.operate(by, call).await;
+                return running.operate(operator, call).await;
             }
             (Phase::Locked(dir), Call::Unlock { unlock_key }) => {
                 let key = Way::key(UnlockKey::from_text(unlock_key)?);
@@ -378,9 +361,12 @@ impl Daemon {
             nodeseal_openraft10::restore::<Types>(&store, new.raft_id, member, state)?;
         }
         let temp = self.settings.dir.join(MADE).with_extension("tmp");
-        let mut made = File::create(&temp)?;
-        made.write_all(self.settings.listen.as_bytes())?;
-        made.sync_all()?;
+        let _ = fs::remove_file(&temp);
+        let made = RealFs::default().create_new(&temp)?;
+        // Root may be creating a manager for the owner of the directory.
+        made.copy_owner_from(&self.settings.dir)?;
+        made.write_all_at(self.settings.listen.as_bytes(), 0)?;
+        made.sync()?;
         RealFs::default().rename(&temp, &self.settings.dir.join(MADE))?;
         File::open(&self.settings.dir)?.sync_all()?;
         drop(store);

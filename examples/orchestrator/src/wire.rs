@@ -43,7 +43,7 @@ pub(crate) async fn receive_up_to(
     let mut bytes = SecretBytes::new();
     // Memory is allocated for what has arrived, not for what was announced.
     while bytes.len() < len {
-        let (begin, end) = (bytes.len(), len.min(bytes.len() + (1 << 20)));
+        let (begin, end) = (bytes.len(), len.min((8 * bytes.len()).max(64 << 10)));
         bytes.resize(end);
         from.read_exact(&mut bytes.expose_mut()[begin..]).await?;
     }

@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 
 mod process;
 
-use crate::authority::{Role, generate_key, read_token};
+use crate::authority::{Role, find_token, generate_key, read_token};
 use crate::messages::{Answer, Ask, Joined, Noted, Work};
 use crate::tls::{Connection, Tls};
 use crate::{Result, wire};
@@ -121,10 +121,12 @@ async fn join(settings: &Settings) -> Result<()> {
     let (Some(node), Some(file)) = (&settings.node, &settings.token_file) else {
         return Err("the first start needs --node and --token-file".into());
     };
-    let token = fs::read_to_string(file)?;
-    let root = read_token(Role::Worker, token.trim())?;
+    let token =
+        find_token(Role::Worker, nodeseal::console::read_file(file, "join token")?.expose())?;
+    let token = std::str::from_utf8(token.expose())?;
+    let root = read_token(Role::Worker, token)?;
     let (key, public_key) = generate_key()?;
-    let ask = Ask::Join { token: token.trim(), node, public_key: &public_key, manager: None };
+    let ask = Ask::Join { token, node, public_key: &public_key, manager: None };
     let mut last = "no manager".into();
     for manager in settings.managers.iter().cycle().take(TRIES) {
         let joined = async {

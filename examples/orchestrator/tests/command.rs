@@ -201,3 +201,78 @@ async fn a_locked_manager_refuses_unlocked_files_that_replace_its_own() {
     locked.start().await.unwrap();
     locked.ask(Call::Secrets).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_script_passes_keys_and_tokens_as_it_has_them_and_the_audit_file_names_who_took_secrets()
+{
+    let base = tempfile::tempdir().unwrap();
+    let program = ["sh", "-c", "exec \"$0\" \"$@\" --operator-only", PROGRAM];
+    let [mut first, mut second] = ["m1", "m2"]
+        .map(|name| Daemon::manager(&program, base.path(), name, &free_address().unwrap()));
+    first.start().await.unwrap();
+    second.start().await.unwrap();
+    let script = |lines: &str| {
+        let mut shell = Command::new("sh");
+        shell.args([
+            "-ec",
+            &format!("umask 022; o=$0; ctl() {{ \"$o\" ctl --dir \"$@\"; }}; {lines}"),
+            PROGRAM,
+        ]);
+        let (_, unread) = std::io::pipe().unwrap();
+        shell.current_dir(&base).stdout(unread).status().unwrap().success()
+    };
+    assert!(script(
+        "ctl m1 swarm init --cluster prod --node m1 --autolock >key; ctl m1 swarm join-token manager >token"
+    ));
+    assert!(
+        script("ctl m1 node ls; ctl m1 backup saved") && !script("ctl m1 swarm join-token worker")
+    );
+    for line in ["backup -", "swarm unlock-key rotate --key-to -"] {
+        assert!(!script(&format!("ctl m1 {line}")) && !base.path().join("-").exists());
+    }
+    assert_eq!(
+        ["key", "token"].map(|it| base.path().join(it).metadata().unwrap().mode() & 0o077),
+        [0; 2]
+    );
+    first.kill();
+    first.start().await.unwrap();
+    assert!(script("echo \"KEY='$(cat key)'\" | ctl m1 swarm unlock"));
+    until("it has its authority", async || Ok(first.ask(Call::Token(Role::Worker)).await.is_ok()))
+        .await
+        .unwrap();
+    assert!(script(&format!(
+        "echo \"Hi; TOKEN='$(cat token)'\" | ctl m2 swarm join --node m2 {}",
+        first.address
+    )));
+    let audit = std::fs::read_to_string(first.dir.join("audit.log")).unwrap();
+    for order in ["join-token manager", "backup /"] {
+        assert!(
+            audit.lines().any(|it| it.contains(order) && it.contains(r#""by":"uid "#)),
+            "{order}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_call_that_was_canceled_on_a_frozen_manager_does_not_run_when_it_continues() {
+    let (base, address) = (tempfile::tempdir().unwrap(), free_address().unwrap());
+    let program = ["sh", "-c", "echo $$ >\"$3.pid\"; exec \"$0\" \"$@\"", PROGRAM];
+    let mut manager = Daemon::manager(&program, base.path(), "m1", &address);
+    manager.start().await.unwrap();
+    assert_eq!(ctl(&manager.dir, "swarm init --cluster prod --node m1"), Default::default());
+    manager.ask(Call::CreateSecret { name: "kept", payload: b"hunter2" }).await.unwrap();
+    let script = "kill -STOP $(cat m1.pid); timeout 1 \"$0\" ctl --dir m1 secret rm kept; kill -CONT $(cat m1.pid); sleep 1";
+    assert!(
+        Command::new("sh")
+            .args(["-c", script, PROGRAM])
+            .current_dir(&base)
+            .status()
+            .unwrap()
+            .success()
+    );
+    assert!(ctl(&manager.dir, "secret ls").0.contains("kept"));
+
+    let long = base.path().join("d".repeat(120));
+    std::os::unix::fs::symlink(&manager.dir, &long).unwrap();
+    assert!(ctl(&long, "secret ls").1.contains("too long"));
+}

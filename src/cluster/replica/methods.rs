@@ -1,7 +1,7 @@
 //! Changes of a node's own unlock methods, with their lines in the audit file.
 
-use super::{Replica, audit};
-use crate::audit::{Action, Sink};
+use super::Replica;
+use crate::audit::Action;
 use crate::error::{Error, Misuse, Result};
 use crate::fs;
 use crate::keyring::SlotStatus;
@@ -63,8 +63,6 @@ impl<L> Replica<L> {
     }
 
     fn note_method(&self, by: &str, detail: String) -> Result<()> {
-        let mut event = audit::event(&self.keyring, Action::UnlockMethodChanged);
-        (event.by, event.detail) = (by.to_owned(), Some(detail));
-        self.keyring.shared().with_room(|| self.audit.record(&event))
+        self.record_local(Action::UnlockMethodChanged, by, detail)
     }
 }

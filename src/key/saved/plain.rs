@@ -42,7 +42,7 @@ pub(crate) fn plain(bytes: &[u8]) -> SecretBytes {
 }
 
 /// Returns the plain text with the escapes of a JSON string undone. Any other backslash stays.
-pub(super) fn unescaped(plain: &[u8]) -> SecretBytes {
+pub(crate) fn unescaped(plain: &[u8]) -> SecretBytes {
     let mut text = SecretBytes::with_capacity(plain.len());
     for mut rest in plain.split_inclusive(|byte| *byte == b'\n') {
         // A line break would end the comment, and bring back a key that was given up.

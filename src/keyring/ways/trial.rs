@@ -159,7 +159,7 @@ impl LockedKeyring {
 impl Trial {
     fn new(ways: &[Way]) -> Self {
         let listed = ways.iter().map(|way| match &way.source {
-            Source::Ask(_) => None,
+            Source::Ask(_) | Source::Either(..) => None,
             Source::Provider(name, provider) => Some(Listed {
                 name: name.clone(),
                 provider: Arc::clone(provider),

@@ -150,7 +150,7 @@ fn open_for_owner(dir: &File) -> io::Result<File> {
     };
     match file.metadata()?.uid() {
         uid if uid == owner
-            || (uid == user.as_raw() && super::owner::other_user(dir)?.is_none()) =>
+            || (uid == user.as_raw() && nodeseal::fs::hand_over::other_user(dir)?.is_none()) =>
         {
             Ok(file)
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use nodeseal::audit::Sink;
 use nodeseal::cluster::{Cluster, NotDispatched};
+use nodeseal::console::Shown;
 use nodeseal::delivery::{
     Deliveries, DeliveryError, DeliveryOptions, Missing, Reconciler, Reconciliation,
 };
@@ -17,7 +18,6 @@ use super::session::Session;
 use super::view::View;
 use crate::fail::{Failure, Result};
 use crate::key::Key;
-use crate::shown::Shown;
 use crate::stdio;
 
 /// The most incarnations that one run begins. A directory that is further ahead has a corrupted progress.

@@ -6,6 +6,7 @@ use std::{fs, io};
 
 use nodeseal::audit_file::{FileSink, Verified};
 use nodeseal::cluster::Replica;
+use nodeseal::fs::hand_over::other_user;
 use nodeseal::store::Options;
 use nodeseal::{Error, ErrorCause, ErrorKind, ErrorLocation, Keyring, Store};
 
@@ -109,7 +110,7 @@ impl Files {
 
     /// Returns the store's user and group, if root runs the command on another user's store.
     pub(super) fn other_user(&self) -> Option<(u32, u32)> {
-        fs::File::open(self.dir.join(".")).and_then(|dir| super::owner::other_user(&dir)).ok()?
+        fs::File::open(self.dir.join(".")).and_then(|dir| other_user(&dir)).ok()?
     }
 
     /// Keeps root from writing to another user's store, because the owner could not open the new files.

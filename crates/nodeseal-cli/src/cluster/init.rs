@@ -6,13 +6,14 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use nodeseal::fs::hand_over::hand_over;
 use nodeseal::fs::{Fs, Lock, RealFs, is_litter};
 use nodeseal::id::SecretId;
 use nodeseal::{Error, Identity, UnlockKey};
 
 use super::args::Init;
 use super::files::{Files, MAX_MARKER, RESTORE, unfinished};
-use super::{owner, session};
+use super::session;
 use crate::fail::{Failure, Result};
 use crate::new_key::{Home, Target};
 use crate::stdio;
@@ -194,7 +195,7 @@ impl Begun {
         let dir = &self.files.dir;
         let is_made =
             |name: &str| ["keys", "log", LOCK].contains(&name) || name.starts_with("audit.log");
-        if let Some(user) = owner::hand_over(dir, is_made).map_err(Failure::io(dir))? {
+        if let Some(user) = hand_over(dir, &is_made).map_err(Failure::io(dir))? {
             tell!(
                 "the store belongs to user {user}, like its directory: run commands as that user"
             );

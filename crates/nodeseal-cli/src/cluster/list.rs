@@ -1,12 +1,12 @@
 //! Lists as Docker's command prints them: tables, JSON and templates.
 
+use nodeseal::console::{Shown, in_json};
 use std::process::ExitCode;
 
 use super::args::List;
 use super::format::{Format, Part};
 use super::table;
 use crate::fail::{Failure, Result};
-use crate::shown::{Shown, in_json};
 use crate::stdio;
 
 /// A field of a list: its name in JSON and in templates, and its heading.

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::rc::Rc;
 
 use nodeseal::cluster::{Leak, LeakFinding};
+use nodeseal::console::Shown;
 use nodeseal::id::NodeId;
 use nodeseal::time::Time;
 use nodeseal::{Error, Misuse, Store};
@@ -18,7 +19,6 @@ use crate::fail::{CORRUPTED, Failure, Result};
 use crate::key::Key;
 use crate::method::{self, Allowed, Method, PASSPHRASE};
 use crate::new_key::{Home, Target};
-use crate::shown::Shown;
 use crate::stdio;
 
 mod deliveries;

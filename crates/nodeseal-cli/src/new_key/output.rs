@@ -1,13 +1,14 @@
 //! Handing over a key on standard output.
 
 use core::time::Duration;
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
 use std::time::Instant;
 
+use nodeseal::console::close_to_others;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::{Errno, ioctl_fionread};
 
@@ -18,9 +19,6 @@ use crate::fail::{Failure, Result};
 const PATIENCE: Duration = Duration::from_secs(5);
 /// The time in which a socket's reader may still show that it has taken only earlier output.
 const GRACE: Duration = Duration::from_millis(250);
-
-/// The rights of a file's group and of all other users.
-const OTHERS: u32 = 0o077;
 
 /// Writes to standard output: durably to a file that only its owner can read, and to a pipe so that the reader has
 /// taken it.
@@ -36,15 +34,12 @@ pub(super) fn write(line: &[u8]) -> Result<()> {
         return Err(Failure::Refused(why.to_owned()));
     }
     let kind = found.file_type();
-    if kind.is_file() && found.mode() & OTHERS != 0 {
-        // The mode is read again, because some file systems ignore the change.
-        let _ = out.set_permissions(Permissions::from_mode(0o600));
-        if out.metadata().map_err(failed())?.mode() & OTHERS != 0 {
-            return Err(not_saved(
-                "standard output is a file that cannot be closed to other users",
-            ));
+    close_to_others(&out).map_err(|error| match error.kind() {
+        io::ErrorKind::PermissionDenied => {
+            not_saved("standard output is a file that cannot be closed to other users")
         }
-    }
+        _ => failed()(error),
+    })?;
     let watch = Watch::new(&out, kind.is_socket());
     out.write_all(line).map_err(failed())?;
     if kind.is_file() {

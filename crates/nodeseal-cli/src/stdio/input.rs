@@ -8,13 +8,13 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use nodeseal::cluster::MAX_PAYLOAD;
+use nodeseal::console::prompt;
 use nodeseal::key::{MAX_SAVED, RecoveryCard, SavedKey};
 use nodeseal::secret::SecretBytes;
 use nodeseal::{Error, KeyTextFault, RecoveryFault, SavedFault, UnlockKey};
 
 use crate::fail::{Failure, Result};
 use crate::key::Key;
-use crate::prompt;
 
 /// Standard input is a pipe or a file, and was read to its end.
 static IS_USED_UP: AtomicBool = AtomicBool::new(false);
@@ -60,7 +60,7 @@ pub(super) fn parse_key(bytes: &[u8]) -> nodeseal::Result<Key> {
     match SavedKey::find(bytes)? {
         SavedKey::Unlock(key) => Ok(Key::Unlock(key)),
         SavedKey::Recovery(key) => Ok(Key::Recovery(key)),
-        SavedKey::Both(_) => Err(Error::Saved(SavedFault::Several)),
+        SavedKey::Both(..) => Err(Error::Saved(SavedFault::Several)),
     }
 }
 
@@ -189,7 +189,8 @@ fn read(
         false => File::open(path)?,
     };
     if file.is_terminal() {
-        return prompt::hidden(file, what, limit, is_whole);
+        let ask = || tell!("enter the {what}; input is not shown:");
+        return prompt::hidden(file, ask, limit, is_whole);
     }
     IS_USED_UP.fetch_or(is_stdin(path), Relaxed);
     let mut bytes = SecretBytes::new();

@@ -9,7 +9,6 @@ use nodeseal::{Misuse, Passphrase};
 use super::input::{is_stdin, parse_key, secret};
 use crate::fail::{Failure, Result};
 use crate::key::Key;
-use crate::misplaced;
 
 /// The passphrases that a file may hold. UTF-16 without a letter of ASCII is also one line of bytes, and a slot may be for either.
 pub(crate) struct Readings {
@@ -68,7 +67,7 @@ pub(crate) fn pin(path: &Path) -> Result<SecretBytes> {
 }
 
 fn is_key(bytes: &[u8]) -> bool {
-    parse_key(bytes).is_ok() || str::from_utf8(bytes).is_ok_and(misplaced::is_secret)
+    parse_key(bytes).is_ok() || str::from_utf8(bytes).is_ok_and(nodeseal::console::holds_key)
 }
 
 /// Returns the only line, without what an editor adds to it.

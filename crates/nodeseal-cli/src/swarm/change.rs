@@ -6,6 +6,7 @@ use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
 
+use nodeseal::console::Shown;
 use nodeseal::swarm::{
     ChangeReport, ChangeStage, Directory, Finding, FindingKind, ManagerChange, Severity,
 };
@@ -16,7 +17,6 @@ use super::which_key::{after_failure, is_about_key, tell_keys};
 use crate::args::{Changing, NewKey};
 use crate::fail::{CORRUPTED, Failure, Result};
 use crate::new_key::{Home, Target};
-use crate::shown::Shown;
 use crate::stdio;
 
 /// A change, without its key.

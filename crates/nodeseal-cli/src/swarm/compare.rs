@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use nodeseal::console::Shown;
 use nodeseal::swarm::objects::SwarmObjectKind;
 use nodeseal::swarm::{Directory, FindingKind, ManagerState};
 
 use crate::fail::{CORRUPTED, Failure, Result};
-use crate::shown::Shown;
 use crate::stdio;
 
 /// The term and index of the last entry, as in an election. A complete state breaks a tie.

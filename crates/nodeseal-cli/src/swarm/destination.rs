@@ -11,10 +11,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use nodeseal::Error;
+use nodeseal::fs::hand_over::hand_over;
 use nodeseal::fs::is_litter;
 use rustix::fs::{Access, AtFlags, Mode, OFlags};
 
-use crate::cluster::owner::hand_over;
 use crate::fail::{Failure, Result};
 
 const INNER: &str = "nodeseal-new";
@@ -58,7 +58,7 @@ impl Destination {
         }
         let mut entries = names(inner).map_err(Failure::io(inner))?;
         entries.sort_by_key(|name| KEYS.iter().any(|key| name == key));
-        let owner = hand_over(to, |name| name == INNER).map_err(Failure::io(inner))?;
+        let owner = hand_over(to, &|name| name == INNER).map_err(Failure::io(inner))?;
         move_up(to, &entries).map_err(Failure::io(inner))?;
         if let Some(user) = owner {
             tell!("the new files belong to user {user}, like their directory");

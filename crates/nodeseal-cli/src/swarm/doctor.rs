@@ -3,6 +3,7 @@
 use core::fmt::Write as _;
 use std::process::ExitCode;
 
+use nodeseal::console::Shown;
 use nodeseal::swarm::{
     Diagnosis, FileDiagnosis, Finding, FindingKind, Health, Leftover, RecordReport,
 };
@@ -12,7 +13,6 @@ use super::findings;
 use super::progress::Work;
 use crate::args::State;
 use crate::fail::{CORRUPTED, KEY, Result};
-use crate::shown::Shown;
 use crate::stdio;
 
 pub(crate) fn doctor(state: &State, records: bool, json: bool) -> Result<ExitCode> {

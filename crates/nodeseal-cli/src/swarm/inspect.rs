@@ -3,6 +3,7 @@
 use core::fmt::{self, Write as _};
 use std::process::ExitCode;
 
+use nodeseal::console::Shown;
 use nodeseal::swarm::{FindingKind, KeyFacts, ManagerInspection, RaftFacts, Severity};
 use nodeseal::{Error, ErrorKind};
 
@@ -10,7 +11,6 @@ use super::findings;
 use super::progress::Work;
 use crate::args::State;
 use crate::fail::{CORRUPTED, KEY, Result};
-use crate::shown::Shown;
 use crate::stdio;
 
 pub(crate) fn run(state: &State, json: bool) -> Result<ExitCode> {

@@ -3,6 +3,7 @@
 use core::fmt::Write as _;
 use std::process::ExitCode;
 
+use nodeseal::console::Shown;
 use nodeseal::swarm::Listing;
 use nodeseal::swarm::objects::SwarmObjectKind;
 use serde_json::Value;
@@ -11,7 +12,6 @@ use super::findings;
 use super::progress::Work;
 use crate::args::State;
 use crate::fail::{CORRUPTED, Failure, Result};
-use crate::shown::Shown;
 use crate::stdio;
 
 pub(super) fn objects(

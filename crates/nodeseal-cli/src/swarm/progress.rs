@@ -121,7 +121,7 @@ impl Meter {
 }
 
 fn line(verb: &str, path: &Path, done: u64, total: Option<u64>) -> String {
-    let name = crate::shown::Shown(path.file_name().unwrap_or_default().display());
+    let name = nodeseal::console::Shown(path.file_name().unwrap_or_default().display());
     let mib = |bytes: u64| format!("{}.{}", bytes >> 20, ((bytes & ((1 << 20) - 1)) * 10) >> 20);
     match total {
         Some(total) => {

@@ -85,10 +85,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     ) -> Result<Answer, PeerError> {
         loop {
             self.shared.check_membership()?;
-            let here = C::timeout(ATTEMPT, self.as_leader(request)).await;
-            if !here.as_ref().is_ok_and(|it| it.as_ref().is_ok_and(Answer::is_without_effect)) {
-                has_begun.store(true, SeqCst);
-            }
+            let here = C::timeout(ATTEMPT, self.as_leader(request, has_begun)).await;
             let (mut answer, leader) = (here.unwrap_or(Ok(Answer::Later))?, self.leader());
             for to in candidates() {
                 if !matches!(answer, Answer::Later) {

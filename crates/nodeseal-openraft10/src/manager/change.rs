@@ -20,6 +20,7 @@ use openraft::{Instant, LogIdOptionExt};
 
 use super::ask::{PAUSE, timed_out};
 use super::{ClusterTypes, Forward, Manager};
+use crate::order::{Order, address_text};
 use crate::peer::Member;
 use crate::{Invitation, MemberError, MemberRefusal};
 
@@ -39,8 +40,8 @@ pub(super) struct Run<'a, C: ClusterTypes> {
     pub(super) seen: Option<u64>,
     /// What the present question or step waits for.
     pub(super) waiting: Wait,
-    /// A step may have changed something, so the call can no longer be refused.
-    pub(super) has_begun: AtomicBool,
+    /// A step may have changed something, so the call can no longer be refused or dropped.
+    pub(super) has_begun: &'a AtomicBool,
     pub(super) results: Results,
 }
 
@@ -54,8 +55,13 @@ pub(super) struct Results {
 }
 
 impl<'a, C: ClusterTypes> Run<'a, C> {
-    pub(super) fn new(by: &'a str, id: C::NodeId, node: Option<C::Node>) -> Self {
-        let (answers, has_begun, results) = Default::default();
+    pub(super) fn new(
+        by: &'a str,
+        id: C::NodeId,
+        node: Option<C::Node>,
+        has_begun: &'a AtomicBool,
+    ) -> Self {
+        let (answers, results) = Default::default();
         Self {
             by,
             id,
@@ -66,6 +72,17 @@ impl<'a, C: ClusterTypes> Run<'a, C> {
             waiting: Wait::Leader,
             has_begun,
             results,
+        }
+    }
+
+    /// Returns the order that the audit file gets for this call. A removal has events of its own.
+    fn order(&self, goal: &Goal) -> Option<Order> {
+        let (id, address) = (self.id.to_string(), self.node.as_ref().map(address_text));
+        match goal {
+            Goal::Invite => Some(Order::Invite { id }),
+            Goal::Add => Some(Order::Add { id, address: address? }),
+            Goal::Move => Some(Order::Move { id, address: address? }),
+            Goal::Remove { .. } => None,
         }
     }
 
@@ -105,7 +122,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     async fn follow(&self, change: &Change, run: &mut Run<'_, C>) -> Result<(), MemberError> {
         let (began, mut last_index, mut last_wait) = (C::now(), None, None);
         // Each step has the whole deadline, as each command of a key change has.
-        let mut stepped = began;
+        let (mut stepped, mut unrecorded) = (began, run.order(&change.goal));
         loop {
             let (facts, index) = self.facts(run.node.as_ref())?;
             if last_index.replace(index) != Some(index) {
@@ -114,7 +131,17 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             }
             (run.answers.kept.elapsed, run.waiting) = (began.elapsed(), Wait::Leader);
             let left = self.shared.deadline().saturating_sub(stepped.elapsed());
-            match change.next(&facts, &run.answers) {
+            let next = change.next(&facts, &run.answers);
+            // After the checks, and before the order gives anything away.
+            if (matches!(next, Next::Step(_))
+                || next == Next::Done && run.results.invitation.is_some())
+                && let Some(order) = unrecorded.take()
+            {
+                let recorded = C::timeout(left, self.record_order(run.by, order.to_string())).await;
+                recorded.map_err(|_| timed_out(&Wait::Disk))??;
+                continue;
+            }
+            match next {
                 Next::Done => return Ok(()),
                 Next::Refuse(refusal) => return Err(refusal.into()),
                 Next::Wait(wait) if left.is_zero() => return Err(timed_out(&wait).into()),

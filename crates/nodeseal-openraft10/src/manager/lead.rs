@@ -1,6 +1,7 @@
 //! The requests that only the leader can answer.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use futures_util::future::join;
@@ -21,8 +22,12 @@ use crate::peer::{Answer, Edit, Member, PeerRequest};
 const IDENTIFYING: Duration = Duration::from_secs(4);
 
 impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
-    /// Fails only if this node has stopped, or cannot read the request.
-    pub(super) async fn as_leader(&self, request: &PeerRequest<C::NodeId>) -> io::Result<Answer> {
+    /// Fails only if this node has stopped, or cannot read the request. It sets `has_begun` before it proposes a change.
+    pub(super) async fn as_leader(
+        &self,
+        request: &PeerRequest<C::NodeId>,
+        has_begun: &AtomicBool,
+    ) -> io::Result<Answer> {
         let read = match self.raft().ensure_linearizable(ReadPolicy::ReadIndex).await {
             Ok(read) => read.index(),
             Err(RaftError::APIError(_)) => return Ok(Answer::Later),
@@ -36,9 +41,11 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         {
             return Ok(Answer::Later);
         }
-        let Edit::CheckedMove(member) = edit else { return self.change(&now, edit, *seen).await };
+        let Edit::CheckedMove(member) = edit else {
+            return self.change(&now, edit, *seen, has_begun).await;
+        };
         Ok(match self.look_for_copies(&now, address::decode(member)?).await? {
-            Ok(is_checked) => match self.change(&now, edit, *seen).await? {
+            Ok(is_checked) => match self.change(&now, edit, *seen, has_begun).await? {
                 Answer::Index(index) => Answer::Moved { index, is_checked },
                 answer => answer,
             },
@@ -76,6 +83,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         now: &RaftMetrics<C>,
         edit: &Edit<C::NodeId>,
         seen: Option<u64>,
+        has_begun: &AtomicBool,
     ) -> io::Result<Answer> {
         let (members, at) = (now.membership_config.membership(), now.membership_config.log_id());
         let is_known = |id: &C::NodeId| members.get_node(id).is_some();
@@ -108,6 +116,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             return Ok(Answer::Changed(at.index()));
         }
         let same = Precondition::LastMembershipLogId { last_membership_log_id: at.clone() };
+        has_begun.store(true, SeqCst);
         match self.raft().change_membership_if(change, false, [same]).await {
             Ok(written) => Ok(Answer::Index(written.log_id.index)),
             Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error))) => {

@@ -1,6 +1,7 @@
 //! Inviting, adding, moving and removing members, from any node. [`nodeseal_raft::membership`] has the rules.
 
 use std::io;
+use std::sync::atomic::AtomicBool;
 
 use nodeseal::UnlockKey;
 use nodeseal::cluster::Unopened;
@@ -42,7 +43,8 @@ impl<'a> Removal<'a> {
 }
 
 impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
-    /// Returns the invitation with which [`join`](crate::join) creates the node `id`. It works on any node, and writes nothing.
+    /// Returns the invitation with which [`join`](crate::join) creates the node `id`. It works on any node, and writes only a line to that
+    /// node's audit file. The order `invite` also names the operator there.
     ///
     /// A raft id is never used twice, so a machine that has lost its directory needs a new one.
     ///
@@ -62,7 +64,16 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     /// # Ok(()) }
     /// ```
     pub async fn invite(&self, id: C::NodeId) -> Result<Invitation, MemberError> {
-        let results = self.reach_goal(Goal::Invite, Run::new("", id, None)).await?;
+        self.invite_for("", id).await
+    }
+
+    pub(super) async fn invite_for(
+        &self,
+        by: &str,
+        id: C::NodeId,
+    ) -> Result<Invitation, MemberError> {
+        let results =
+            self.reach_goal(Goal::Invite, Run::new(by, id, None, &AtomicBool::default())).await?;
         Ok(results.invitation.ok_or_else(|| io::Error::other("no invitation was made"))?)
     }
 
@@ -91,7 +102,9 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     /// # }
     /// ```
     pub async fn add(&self, by: &str, id: C::NodeId, node: C::Node) -> Result<(), MemberError> {
-        self.reach_goal(Goal::Add, Run::new(by, id, Some(node))).await.map(drop)
+        self.reach_goal(Goal::Add, Run::new(by, id, Some(node), &AtomicBool::default()))
+            .await
+            .map(drop)
     }
 
     /// Records that the member `id` now runs at `node`. Restart it there first. It works on any node, also on the one that has moved,
@@ -120,7 +133,9 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     /// # }
     /// ```
     pub async fn move_to(&self, id: C::NodeId, node: C::Node) -> Result<(), MemberError> {
-        self.reach_goal(Goal::Move, Run::new("", id, Some(node))).await.map(drop)
+        self.reach_goal(Goal::Move, Run::new("", id, Some(node), &AtomicBool::default()))
+            .await
+            .map(drop)
     }
 
     /// Removes the member `id`, whether it runs or not, so that no change of the keys waits for it. Stop that node afterward. `by`
@@ -152,10 +167,24 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         &self,
         by: &str,
         id: C::NodeId,
+        removal: Removal<'_>,
+    ) -> Result<Vec<Unopened>, MemberError> {
+        self.remove_noting(by, id, removal, &AtomicBool::default()).await
+    }
+
+    /// Like [`Manager::remove`], and sets `has_begun` before the first change.
+    pub(super) async fn remove_noting(
+        &self,
+        by: &str,
+        id: C::NodeId,
         Removal { new_key, name, has_never_run }: Removal<'_>,
+        has_begun: &AtomicBool,
     ) -> Result<Vec<Unopened>, MemberError> {
         let name = name.map(|it| it.to_string());
         let goal = Goal::Remove { evicts: new_key.is_some(), name, has_never_run };
-        Ok(self.reach_goal(goal, Run { new_key, ..Run::new(by, id, None) }).await?.unopened)
+        Ok(self
+            .reach_goal(goal, Run { new_key, ..Run::new(by, id, None, has_begun) })
+            .await?
+            .unopened)
     }
 }

@@ -1,7 +1,9 @@
 //! Carrying out an operator's order.
 
+use std::future::poll_fn;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::task::Poll;
 
 use nodeseal::UnlockKey;
 use nodeseal::cluster::KeyIntent;
@@ -16,7 +18,7 @@ use super::change::Run;
 use super::{ClusterTypes, Forward, Manager, Removal};
 use crate::MemberRefusal;
 use crate::order::{
-    Action, Failure, Order, Report, SavedBackup, Secret, Success, check_text, parse_id, parse_node,
+    Action, Failure, Order, Report, Secret, Success, check_text, parse_id, parse_node,
 };
 use crate::peer::Provision;
 
@@ -25,11 +27,22 @@ const MAX_BY: usize = 255;
 const UNCHECKED: &str = "the check for a second copy was skipped, because a node runs version 0.3: make sure that no \
      other process runs as this member, and erase its old directory";
 
+/// One order's operator, and what the order has done so far.
+pub(super) struct Course<'a> {
+    pub(super) by: &'a str,
+    /// The order has sent a change, so it is no longer dropped or refused.
+    pub(super) has_begun: &'a AtomicBool,
+    pub(super) advice: Vec<Action>,
+    /// What an order for providers has done on each node.
+    pub(super) results: Vec<(String, Result<String, String>)>,
+}
+
 impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     /// Carries out an operator's order, on any node. `by` names the operator for the audit files, in up to 255 bytes.
     ///
     /// **Whoever can send an order controls the cluster**, so pass only those of authenticated operators. No unlock key leaves
-    /// this node. If you drop the future, repeating the order finishes it.
+    /// this node. If you drop the future, repeating the order finishes it. [`Manager::operate_while`] ends an order only where
+    /// that is safe.
     ///
     /// `status` answers within six seconds, also without a majority. After any other order, the report waits up to ten seconds
     /// more, until the running nodes have followed it.
@@ -46,13 +59,48 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     /// # Ok(()) }
     /// ```
     pub async fn operate(&self, by: &str, order: Order) -> Report {
-        let (mut report, mut results) = (Report::of(Ok(Success::Done)), Vec::new());
+        self.operate_while(by, order, || true).await
+    }
+
+    /// Like [`Manager::operate`], for an operator who may leave, as by closing a connection.
+    ///
+    /// Once `is_awaited` returns `false`, the order is dropped, unless it has sent its first change. So an order that has hung
+    /// without a majority, or on a frozen node, does not run long after it was canceled. After that change, the order runs to its
+    /// end or its deadline, so that no eviction is left without its leak. **So await this future to its end.**
+    ///
+    /// `is_awaited` is called each time before the order continues. It must not block.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal_openraft10::{order::*, *};
+    /// # async fn serve<C, F, S>(manager: Manager<C, F, S>, order: Order, is_open: fn() -> bool) -> Report
+    /// # where C: ClusterTypes, F: Forward<C>, S: openraft::storage::RaftStateMachine<C> {
+    /// manager.operate_while("alice", order, || is_open()).await // `is_open` looks at the operator's connection
+    /// # }
+    /// ```
+    pub async fn operate_while(
+        &self,
+        by: &str,
+        order: Order,
+        is_awaited: impl Fn() -> bool,
+    ) -> Report {
+        let has_begun = &AtomicBool::new(false);
+        let mut course = Course { by, has_begun, advice: Vec::new(), results: Vec::new() };
         // Boxed, or a caller's future would come close to the compiler's recursion limit.
-        report.outcome =
-            Box::pin(self.carry_out(by, &order, &mut report.advice, &mut results)).await;
+        let mut work = Box::pin(self.carry_out(&order, &mut course));
+        // An order sends nothing between two polls, so no change follows a departure that this could have seen.
+        let outcome = poll_fn(|context| match has_begun.load(SeqCst) || is_awaited() {
+            true => work.as_mut().poll(context),
+            false => Poll::Ready(Err(Failure::Refused("the operator has left".to_owned()))),
+        });
+        let mut report = Report::of(outcome.await);
+        drop(work);
+        report.advice = course.advice;
         let is_own =
             |id: &str| parse_id(id).is_ok_and(|id: C::NodeId| id == *self.raft().node_id());
         match (&order, &report.outcome) {
+            _ if !is_awaited() => return report,
             (_, Err(Failure::Invalid(_)) | Ok(Success::Invited(_))) => return report,
             // The others no longer answer this node.
             (Order::Remove { id, .. }, Ok(_)) if is_own(id) => return report,
@@ -62,7 +110,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             _ => {}
         }
         Box::pin(self.survey(&mut report)).await;
-        for (id, result) in results {
+        for (id, result) in course.results {
             let node = report.nodes.iter_mut().find(|it| it.id == id);
             node.into_iter().for_each(|it| it.result = Some(result.clone()));
         }
@@ -91,14 +139,8 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         report.to_json().unwrap_or_default()
     }
 
-    /// `results` gets what an order for providers has done on each node.
-    async fn carry_out(
-        &self,
-        by: &str,
-        order: &Order,
-        advice: &mut Vec<Action>,
-        results: &mut Vec<(String, Result<String, String>)>,
-    ) -> Result<Success, Failure> {
+    async fn carry_out(&self, order: &Order, course: &mut Course<'_>) -> Result<Success, Failure> {
+        let (by, has_begun) = (course.by, course.has_begun);
         order.check().and(check_text(by))?;
         if by.len() > MAX_BY {
             return Err(Failure::invalid("the operator's name has over 255 bytes"));
@@ -107,17 +149,24 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             order,
             Order::Invite { .. } | Order::Add { .. } | Order::Move { .. } | Order::Remove { .. }
         );
-        if !is_for_members && !matches!(order, Order::Status | Order::BackupAlone { .. }) {
+        let is_local =
+            matches!(order, Order::Status | Order::BackupAlone { .. } | Order::Attach { .. });
+        if !is_for_members && !is_local {
             self.begin_order().await?;
         }
         match order {
             Order::Status => return Ok(Success::Shown),
-            Order::Invite { id } => return Ok(Success::Invited(self.invite(parse_id(id)?).await?)),
-            Order::Add { id, address } => self.add(by, parse_id(id)?, parse_node(address)?).await?,
+            Order::Invite { id } => {
+                return Ok(Success::Invited(self.invite_for(by, parse_id(id)?).await?));
+            }
+            Order::Add { id, address } => {
+                let run = Run::new(by, parse_id(id)?, Some(parse_node(address)?), has_begun);
+                self.reach_goal(Goal::Add, run).await?;
+            }
             Order::Move { id, address } => {
-                let run = Run::new(by, parse_id(id)?, Some(parse_node(address)?));
+                let run = Run::new(by, parse_id(id)?, Some(parse_node(address)?), has_begun);
                 if self.reach_goal(Goal::Move, run).await?.is_unchecked {
-                    advice.push(Action::new(UNCHECKED, None));
+                    course.advice.push(Action::new(UNCHECKED, None));
                 }
             }
             Order::Remove { id, new_key, name, never_run } => {
@@ -130,63 +179,56 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
                 if *never_run {
                     removal = removal.never_run();
                 }
-                self.remove_with(by, id, removal, key.as_ref(), advice).await?;
+                self.remove_with(id, removal, key.as_ref(), course).await?;
             }
             Order::Rotate { new_key } => {
-                self.apply(by, KeyIntent::rotate(&new_key.unlock_key()?)).await?
+                self.apply(course, KeyIntent::rotate(&new_key.unlock_key()?)).await?
             }
             Order::Confirm { new_key } => {
-                self.apply(by, KeyIntent::confirm(&new_key.unlock_key()?)).await?
+                self.apply(course, KeyIntent::confirm(&new_key.unlock_key()?)).await?
             }
             Order::Withdraw { key } => {
                 let intent = match SavedKey::find(key.expose()).map_err(Failure::invalid)? {
-                    SavedKey::Unlock(key) | SavedKey::Both(key) => KeyIntent::withdraw(&key),
-                    SavedKey::Recovery(key) => KeyIntent::withdraw(&key),
+                    SavedKey::Unlock(key) => KeyIntent::withdraw(&key),
+                    SavedKey::Both(key, _) if self.has_key(&key) => KeyIntent::withdraw(&key),
+                    SavedKey::Recovery(key) | SavedKey::Both(_, key) => KeyIntent::withdraw(&key),
                 };
-                self.apply(by, intent).await?;
+                self.apply(course, intent).await?;
             }
             Order::Leak { new_key } => {
                 let key = new_key.unlock_key()?;
                 let is_repetition = self.has_key(&key);
-                self.apply(by, KeyIntent::leak(&key)).await?;
-                advice.extend(after_leak(is_repetition));
+                self.apply(course, KeyIntent::leak(&key)).await?;
+                course.advice.extend(after_leak(is_repetition));
             }
             Order::EnrollRecovery { card, key } => {
                 let card = RecoveryCard::from_saved(card.expose()).map_err(|error| {
                     Failure::invalid(format!("a recovery key's card was expected: {error}"))
                 })?;
-                self.apply(by, KeyIntent::enroll_recovery(&card, &key.unlock_key()?)).await?;
+                self.apply(course, KeyIntent::enroll_recovery(&card, &key.unlock_key()?)).await?;
             }
             Order::DropRecovery { key } => {
-                self.apply(by, KeyIntent::drop_recovery(&key.unlock_key()?)).await?
+                self.apply(course, KeyIntent::drop_recovery(&key.unlock_key()?)).await?
             }
-            Order::DeclineRecovery => self.apply(by, KeyIntent::decline_recovery()).await?,
+            Order::DeclineRecovery => self.apply(course, KeyIntent::decline_recovery()).await?,
             Order::Enroll { provider } => {
-                self.provide(by, Provision::Enroll(provider.clone()), None, advice, results)
-                    .await?;
+                self.provide(Provision::Enroll(provider.clone()), None, course).await?;
             }
             Order::Unenroll { provider, key } => {
                 let (provision, key) = (Provision::Unenroll(provider.clone()), key.unlock_key()?);
-                self.provide(by, provision, Some(&key), advice, results).await?;
+                self.provide(provision, Some(&key), course).await?;
             }
-            Order::Check => self.provide(by, Provision::Check, None, advice, results).await?,
-            Order::Backup { path } => {
-                let info = self.backup(self.checked(path).await?).await?;
-                let exposed =
-                    "an exposed key opens this backup: back up again when no action is pending";
-                advice.extend(info.exposed.then(|| Action::new(exposed, Some("backup PATH"))));
-                advice.extend(other_files(&info.kept, &info.temporary));
-                return Ok(self.saved(path, None, info.index));
+            Order::Check => self.provide(Provision::Check, None, course).await?,
+            Order::Attach { name, file } => {
+                course.advice.push(self.attach(by, (name, file), has_begun).await?)
             }
-            Order::BackupAlone { path } => {
-                let info = self.backup_alone(self.checked(path).await?).await?;
-                advice.extend(other_files(&info.kept, &info.temporary));
-                return Ok(self.saved(path, info.term, info.index));
-            }
+            Order::Backup { path } => return self.save_backup(path, course).await,
+            Order::BackupAlone { path } => return self.save_backup_alone(path, course).await,
             Order::NextIncarnation => {
                 let next = self.view().next_incarnation();
-                self.propose(by, next.map_err(|error| ManagerError::from(io::Error::from(error)))?)
-                    .await?;
+                let next = next.map_err(|error| ManagerError::from(io::Error::from(error)))?;
+                has_begun.store(true, SeqCst);
+                self.propose(by, next).await?;
             }
         }
         Ok(Success::Done)
@@ -202,26 +244,34 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         })
     }
 
-    async fn apply(&self, by: &str, intent: KeyIntent) -> Result<(), Failure> {
-        let mut has_begun = false;
-        match self.shared.change_keys_noting(by, &intent, &mut has_begun).await {
+    /// Names the operator in this node's audit file, before an order hands out secrets or access.
+    pub(super) async fn record_order(&self, by: &str, order: String) -> Result<(), ManagerError> {
+        let by = by.to_owned();
+        let recorded = self.run(move |replica| replica.record_order(&by, &order)).await?;
+        let failed = |error| {
+            io::Error::other(format!("the audit file has not recorded this order: {error}"))
+        };
+        Ok(recorded.map_err(failed)?)
+    }
+
+    async fn apply(&self, course: &Course<'_>, intent: KeyIntent) -> Result<(), Failure> {
+        match self.shared.change_keys_noting(course.by, &intent, course.has_begun).await {
             // The survey finds the payloads that do not open, whichever node re-seals them.
             Ok(_) => Ok(()),
-            Err(error) if has_begun => Err(Failure::from(error).after_a_step()),
+            Err(error) if course.has_begun.load(SeqCst) => Err(Failure::from(error).after_a_step()),
             Err(error) => Err(error.into()),
         }
     }
 
     async fn remove_with(
         &self,
-        by: &str,
         id: C::NodeId,
         removal: Removal<'_>,
         key: Option<&UnlockKey>,
-        advice: &mut Vec<Action>,
+        Course { by, has_begun, advice, .. }: &mut Course<'_>,
     ) -> Result<(), Failure> {
         let Some(key) = key else {
-            self.remove(by, id.clone(), removal).await?;
+            self.remove_noting(by, id.clone(), removal, has_begun).await?;
             let text = format!(
                 "stop node {id}, and erase its disk; if somebody may still read that, declare a leak"
             );
@@ -230,32 +280,13 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         };
         self.begin_order().await?;
         let is_repetition = self.has_key(key);
-        self.remove(by, id, removal).await?;
+        self.remove_noting(by, id, removal, has_begun).await?;
         advice.extend(after_leak(is_repetition));
         Ok(())
     }
 
     fn has_key(&self, key: &UnlockKey) -> bool {
         self.view().lock_record().is_some_and(|it| it.is_for(key))
-    }
-
-    /// Checks the path of a backup. The operator does not know the node's working directory.
-    async fn checked<'a>(&self, path: &'a Path) -> Result<&'a Path, Failure> {
-        let dir = path.parent().filter(|_| path.is_absolute() && path.to_str().is_some());
-        let dir = dir
-            .ok_or_else(|| Failure::invalid("the backup's path must be absolute, and UTF-8"))?
-            .to_owned();
-        if !self.run(move |_| dir.is_dir()).await.map_err(ManagerError::from)? {
-            return Err(Failure::invalid(
-                "the backup's directory does not exist on this node's machine",
-            ));
-        }
-        Ok(path)
-    }
-
-    fn saved(&self, path: &Path, term: Option<u64>, index: u64) -> Success {
-        let node = self.raft().node_id().to_string();
-        Success::Saved(SavedBackup { node, path: path.to_owned(), term, index })
     }
 }
 
@@ -270,16 +301,4 @@ fn after_leak(is_repetition: bool) -> impl Iterator<Item = Action> {
         .into_iter()
         .chain([next])
         .map(|text| Action::new(text, None))
-}
-
-fn other_files(kept: &[PathBuf], temporary: &[PathBuf]) -> Vec<Action> {
-    let kept = kept.iter().map(|it| {
-        (it, "is an earlier backup that may hold something else: delete it if you do not need it")
-    });
-    let temporary = temporary
-        .iter()
-        .map(|it| (it, "is left from another backup: delete it when no backup runs"));
-    kept.chain(temporary)
-        .map(|(path, what)| Action::new(format!("{} {what}", path.display()), None))
-        .collect()
 }

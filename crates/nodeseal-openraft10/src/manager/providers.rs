@@ -1,7 +1,7 @@
 //! The orders for providers, which each node carries out on its own key file.
 
 use std::io;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use futures_util::future::join_all;
 use nodeseal::UnlockKey;
@@ -10,6 +10,7 @@ use nodeseal_raft::manager::{Consensus, ManagerError};
 use openraft::LogIdOptionExt;
 use openraft::storage::RaftStateMachine;
 
+use super::operate::Course;
 use super::{ClusterTypes, Forward, Manager};
 use crate::order::{Action, Failure};
 use crate::peer::{Answer, Member, PeerRequest, Provided, ProviderOrder, Provision};
@@ -19,11 +20,9 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     /// This node must have caught up, or it would miss a member, or take an old key.
     pub(super) async fn provide(
         &self,
-        by: &str,
         provision: Provision,
         key: Option<&UnlockKey>,
-        advice: &mut Vec<Action>,
-        results: &mut Vec<(String, Result<String, String>)>,
+        Course { by, has_begun, advice, results }: &mut Course<'_>,
     ) -> Result<(), Failure> {
         self.client().map_err(|error| Failure::Refused(error.to_string()))?;
         let index = self.metrics().last_applied.index().unwrap_or(0);
@@ -34,8 +33,9 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             return Err(Failure::Refused(why));
         }
         let lock_version = record.map_or(0, |it| it.version());
-        let order = ProviderOrder { by: by.to_owned(), provision, index, lock_version };
+        let order = ProviderOrder { by: (*by).to_owned(), provision, index, lock_version };
         let members = self.all_members();
+        has_begun.store(true, SeqCst);
         let done = join_all(members.iter().map(|to| self.provide_on(to.clone(), &order))).await;
         if let Provision::Unenroll(name) = &order.provision {
             // During a leak, an earlier attempt may have removed an exposed slot, and lost its report.

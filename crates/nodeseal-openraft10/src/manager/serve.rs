@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, ready};
@@ -125,7 +126,16 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             PeerRequest::Provide(order) => {
                 self.provide_here(order).await.map_or_else(declined, Answer::Provided)
             }
-            PeerRequest::ReadIndex | PeerRequest::Change { .. } => self.as_leader(&request).await?,
+            PeerRequest::ReadIndex | PeerRequest::Change { .. } => {
+                let has_begun = AtomicBool::new(false);
+                match self.as_leader(&request, &has_begun).await? {
+                    // The caller asks again after an error too, but does not take it for a request without effect.
+                    Answer::Later if has_begun.into_inner() => {
+                        return Err(io::Error::other("the node has lost the lead amid the change"));
+                    }
+                    answer => answer,
+                }
+            }
         })
     }
 

@@ -14,8 +14,9 @@ use openraft::ServerState;
 use openraft::storage::RaftStateMachine;
 use openraft::type_config::TypeConfigExt;
 
+use super::attach::replace_exposed;
 use super::{ClusterTypes, Forward, Manager};
-use crate::order::{Action, NodeReport, NodeStatus, Problem, Report, Role, Slot};
+use crate::order::{Action, NodeReport, NodeStatus, Problem, Report, Role, Slot, address_text};
 use crate::peer::{Answer, Member, PeerRequest};
 
 /// The time for the leader's answer.
@@ -272,13 +273,6 @@ fn spare_unenrolled(nodes: &mut [NodeReport]) {
     }
 }
 
-/// The inverse of `parse_node`.
-fn address_text(node: &impl serde::Serialize) -> String {
-    let json = serde_json::to_value(node).unwrap_or_default();
-    let basic = json.get("addr").filter(|_| json.as_object().is_some_and(|it| it.len() == 1));
-    basic.unwrap_or(&json).as_str().map_or_else(|| json.to_string(), str::to_owned)
-}
-
 fn problem(kind: &str, text: &str) -> Problem {
     Problem { kind: kind.to_owned(), text: text.to_owned() }
 }
@@ -316,6 +310,11 @@ fn action(duty: &Duty, dir: Option<&NodeDir>) -> Action {
                 text: format!("a leak has exposed the slot of the provider {name}: {remedy}"),
                 order,
             }
+        }
+        Duty::Replace(Exposed::Attachment(name))
+            if dir.is_some_and(|dir| dir.declared_attachments().any(|it| it == name)) =>
+        {
+            replace_exposed(name)
         }
         _ => Action::new(format!("{duty:#}"), duty.order()),
     }

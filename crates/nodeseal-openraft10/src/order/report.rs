@@ -1,9 +1,10 @@
 //! The answer to an order. A [`NodeStatus`] travels between nodes as JSON, so give each new field a default.
 
-use core::fmt::{self, Write};
+use core::fmt;
 use std::path::PathBuf;
 
 use nodeseal::cluster::KeyRefusal;
+use nodeseal::console::Shown;
 use nodeseal_raft::manager::ManagerError;
 use nodeseal_raft::membership::MemberRefusal;
 use serde::{Deserialize, Serialize};
@@ -249,18 +250,18 @@ impl core::error::Error for Failure {}
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Invalid(why) | Self::Refused(why) => Escaped(why).fmt(f),
-            Self::Members(refusal) => Escaped(&refusal.to_string()).fmt(f),
+            Self::Invalid(why) | Self::Refused(why) => Shown(why).fmt(f),
+            Self::Members(refusal) => Shown(refusal).fmt(f),
             Self::Missing(ids) => write!(
                 f,
                 "the order is not done on these nodes, so remove the cause, and repeat it: {}",
-                Escaped(&ids.join(", "))
+                Shown(&ids.join(", "))
             ),
             Self::Unfinished(why) => {
                 write!(
                     f,
                     "the order is not finished, so remove the cause, and repeat it: {}",
-                    Escaped(why)
+                    Shown(why)
                 )
             }
         }
@@ -273,17 +274,17 @@ impl fmt::Display for Report {
             Ok(Success::Done) => f.write_str("done")?,
             Ok(Success::Shown) if self.is_settled() => f.write_str("all nodes are ok")?,
             Ok(Success::Shown) => f.write_str("not all nodes are ok")?,
-            Ok(Success::Invited(it)) => write!(f, "node {} is invited", Escaped(it.id()))?,
+            Ok(Success::Invited(it)) => write!(f, "node {} is invited", Shown(it.id()))?,
             Ok(Success::Saved(SavedBackup { node, path, term, index })) => {
                 let path = path.to_string_lossy();
-                write!(f, "node {} has written {}, up to ", Escaped(node), Escaped(&path))?;
+                write!(f, "node {} has written {}, up to ", Shown(node), Shown(&path))?;
                 term.iter().try_for_each(|term| write!(f, "term {term} and "))?;
                 write!(f, "index {index}")?;
             }
             Err(failure) => write!(f, "error: {failure}")?,
         }
         self.advice.iter().try_for_each(|it| write!(f, "\nnext: {it}"))?;
-        self.unopened.iter().try_for_each(|it| write!(f, "\nunopened: {}", Escaped(it)))?;
+        self.unopened.iter().try_for_each(|it| write!(f, "\nunopened: {}", Shown(it)))?;
         if !self.has_majority && !self.nodes.is_empty() {
             f.write_str("\nunconfirmed: no leader with a majority has vouched for this report, so it may be out of date")?;
         }
@@ -293,14 +294,14 @@ impl fmt::Display for Report {
 
 impl fmt::Display for NodeReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "node {} at {}: ", Escaped(&self.id), Escaped(&self.address))?;
+        write!(f, "node {} at {}: ", Shown(&self.id), Shown(&self.address))?;
         match &self.status {
             Ok(status) => status.fmt(f)?,
-            Err(why) => write!(f, "silent: {}", Escaped(why))?,
+            Err(why) => write!(f, "silent: {}", Shown(why))?,
         }
         match &self.result {
-            Some(Ok(done)) => write!(f, "\n  result: {}", Escaped(done)),
-            Some(Err(why)) => write!(f, "\n  failed: {}", Escaped(why)),
+            Some(Ok(done)) => write!(f, "\n  result: {}", Shown(done)),
+            Some(Err(why)) => write!(f, "\n  failed: {}", Shown(why)),
             None => Ok(()),
         }
     }
@@ -310,14 +311,14 @@ impl fmt::Display for NodeStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let role = format!("{:?}", self.role).to_lowercase();
         let state = if self.is_ok() { "ok" } else { "not ok" };
-        write!(f, "{role}, named {}, {state}", Escaped(&self.name))?;
+        write!(f, "{role}, named {}, {state}", Shown(&self.name))?;
         for (at, Slot { kind, provider, is_exposed }) in self.slots.iter().enumerate() {
-            write!(f, "{}{}", if at == 0 { "\n  opens with: " } else { ", " }, Escaped(kind))?;
-            provider.iter().try_for_each(|name| write!(f, " {}", Escaped(name)))?;
+            write!(f, "{}{}", if at == 0 { "\n  opens with: " } else { ", " }, Shown(kind))?;
+            provider.iter().try_for_each(|name| write!(f, " {}", Shown(name)))?;
             f.write_str(if *is_exposed { " (exposed)" } else { "" })?;
         }
         for Problem { kind, text } in &self.problems {
-            write!(f, "\n  problem {}: {}", Escaped(kind), Escaped(text))?;
+            write!(f, "\n  problem {}: {}", Shown(kind), Shown(text))?;
         }
         self.actions.iter().try_for_each(|it| write!(f, "\n  pending: {it}"))
     }
@@ -325,19 +326,7 @@ impl fmt::Display for NodeStatus {
 
 impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        Escaped(&self.text).fmt(f)?;
-        self.order.iter().try_for_each(|order| write!(f, " [order: {}]", Escaped(order)))
-    }
-}
-
-/// A text that forges no line, and steers no terminal.
-pub(super) struct Escaped<'a>(pub(super) &'a str);
-
-impl fmt::Display for Escaped<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.chars().try_for_each(|c| match c {
-            '"' | '\'' | '\\' => f.write_char(c),
-            _ => write!(f, "{}", c.escape_debug()),
-        })
+        Shown(&self.text).fmt(f)?;
+        self.order.iter().try_for_each(|order| write!(f, " [order: {}]", Shown(order)))
     }
 }

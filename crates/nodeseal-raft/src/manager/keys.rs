@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use nodeseal::Alert;
 use nodeseal::cluster::{BackupInfo, Duty, KeyIntent, KeyRefusal, KeyStep, Refusal, Unopened};
@@ -42,7 +43,7 @@ impl<E: Consensus> Manager<E> {
         by: &str,
         intent: &KeyIntent,
     ) -> Result<Vec<Unopened>, ManagerError> {
-        self.change_keys_noting(by, intent, &mut false).await
+        self.change_keys_noting(by, intent, &AtomicBool::new(false)).await
     }
 
     /// Like [`Manager::change_keys`], and sets `has_begun` before the first step, so that a later refusal can be told from one that
@@ -52,7 +53,7 @@ impl<E: Consensus> Manager<E> {
         &self,
         by: &str,
         intent: &KeyIntent,
-        has_begun: &mut bool,
+        has_begun: &AtomicBool,
     ) -> Result<Vec<Unopened>, ManagerError> {
         Box::pin(self.take_steps(by, intent, has_begun))
             .await
@@ -89,7 +90,7 @@ impl<E: Consensus> Manager<E> {
         &self,
         by: &str,
         intent: &KeyIntent,
-        has_begun: &mut bool,
+        has_begun: &AtomicBool,
     ) -> Result<Vec<Unopened>, ManagerError> {
         self.sync().await?;
         let (mut unopened, mut overtaken, mut upkeeps) = (Vec::new(), 0, 0);
@@ -115,7 +116,7 @@ impl<E: Consensus> Manager<E> {
                 KeyStep::Done => return Ok(unopened),
                 KeyStep::Wait(nodes) => return Err(KeyRefusal::Lagging(nodes).into()),
                 KeyStep::Propose(request) => {
-                    *has_begun = true;
+                    has_begun.store(true, SeqCst);
                     // Each step may come twice: the second one is refused, or changes nothing.
                     match self.in_time(self.ask(by, request, Again::IfUnknown)).await {
                         Ok(_) => (overtaken, upkeeps) = (0, 0),

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use base64ct::{Base64UrlUnpadded, Encoding};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use nodeseal::UnlockKey;
@@ -30,6 +31,13 @@ pub(crate) fn new_host() -> String {
     static COUNT: AtomicU32 = AtomicU32::new(1);
     let [low, high, ..] = std::process::id().to_le_bytes();
     format!("127.{}.{high}.{}", COUNT.fetch_add(1, SeqCst), low | 1)
+}
+
+/// Returns the input of `create` as version 0.3.0 printed it.
+pub(crate) fn in_binary(line: &[u8]) -> Vec<u8> {
+    let (_, digits) = str::from_utf8(line).unwrap().trim_end().split_once(':').unwrap();
+    let bytes = Base64UrlUnpadded::decode_vec(digits).unwrap();
+    bytes[..bytes.len() - 32].to_vec()
 }
 
 pub(crate) fn http(address: &str, path: &str) -> io::Result<(u16, String)> {
@@ -248,7 +256,7 @@ impl Cluster {
                 .status
                 .success()
         );
-        let (_, identity): (u64, Vec<u8>) = postcard::from_bytes(&invitation).unwrap();
+        let (_, identity): (u64, Vec<u8>) = postcard::from_bytes(&in_binary(&invitation)).unwrap();
         self.identities.insert(id, identity);
         self.links
             .insert(id, Link::new(self.front(id).split_once('@').unwrap().1, self.address(id)));

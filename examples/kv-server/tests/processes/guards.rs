@@ -11,7 +11,7 @@ use nodeseal::{LockRecord, UnlockKey};
 use nodeseal_openraft10::ClusterCommand;
 
 use crate::caller::{Caller, HELLO, Request, is_closed};
-use crate::cluster::{Cluster, http};
+use crate::cluster::{Cluster, http, in_binary};
 
 fn lock_version(cluster: &Cluster) -> String {
     let metrics = http(&cluster.probes(1), "/metrics").unwrap().1;
@@ -29,7 +29,8 @@ fn a_caller_without_a_certificate_of_the_ca_is_refused() {
         cluster.run(line).unwrap();
     }
     let foreign_node = cluster.run_with("found 2@localhost:1 key.0 --ca other", b"").stdout;
-    let (_, foreign_node): (u64, Vec<u8>) = postcard::from_bytes(&foreign_node).unwrap();
+    let (_, foreign_node): (u64, Vec<u8>) =
+        postcard::from_bytes(&in_binary(&foreign_node)).unwrap();
     for own in [None, Some(&cluster.read("foreign")[..]), Some(&foreign_node)] {
         let mut caller =
             Caller::connect(&cluster.address(1), 1, &cluster.read("web"), own).unwrap();

@@ -13,6 +13,7 @@ mod life;
 mod link;
 mod nemesis;
 mod prometheus;
+mod scripts;
 #[cfg(feature = "vault")]
 mod vault;
 

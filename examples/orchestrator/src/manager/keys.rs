@@ -6,6 +6,7 @@ use nodeseal::{Health, Protection, UnlockKey};
 use nodeseal_openraft10::ManagerError;
 use tokio::time::{sleep, timeout};
 
+use super::socket::Operator;
 use super::{PATIENCE, PAUSE, Running};
 use crate::api::Reply;
 use crate::labels::Place;
@@ -93,10 +94,16 @@ impl Running {
 
     /// Removes a node, and replaces the keys that it may still know. After an error it can be called again, unless
     /// the node is gone by then.
-    pub(super) async fn remove_node(&self, by: &str, node: &str, key: Option<&str>) -> Result<()> {
+    pub(super) async fn remove_node(
+        &self,
+        operator: &Operator<'_>,
+        node: &str,
+        key: Option<&str>,
+    ) -> Result<()> {
         let key = key.map(UnlockKey::from_text).transpose()?;
         let (row, raft_id) = self.removable(node, key.is_some()).await?;
-        let id = row.id;
+        operator.check_waits()?;
+        let (by, id) = (&operator.name, row.id);
         if let Some(place) = Place::of(&row.labels) {
             let mut labels = row.labels.clone();
             labels.extend(Place { leaves: true, ..place }.labels());

@@ -10,13 +10,20 @@ use sha2::{Digest, Sha256};
 
 use super::Running;
 use super::enroll::MANAGERS;
+use super::socket::Operator;
 use crate::Result;
 use crate::api::{Call, Reply};
 use crate::authority::{Role, hex};
 use crate::labels::{Place, Spec};
 
 impl Running {
-    pub(super) async fn operate(&self, by: &str, call: Call<'_>) -> Result<Reply> {
+    pub(super) async fn operate(&self, operator: &Operator<'_>, call: Call<'_>) -> Result<Reply> {
+        let by = &operator.name;
+        // This is the wait of a call without a majority. After its first change, a call runs to its end.
+        let current = async || -> Result<Cluster> {
+            let view = self.current().await?;
+            operator.check_waits().map(|()| view)
+        };
         match call {
             Call::Init { .. } | Call::Join { .. } | Call::Restore { .. } | Call::ExpectNew => {
                 let advice = "run `node ls` to see it, or start a manager with another --dir";
@@ -25,11 +32,21 @@ impl Running {
             Call::Unlock { .. } => return Err("the manager is not locked: it needs no key".into()),
             Call::ExpectAutolock(on) => self.expect_autolock(on).await?,
             Call::ExpectRemovable { node } => drop(self.removable(node, true).await?),
-            Call::Approve { node } => self.holder.approve(&node.parse()?),
+            Call::Approve { node } => {
+                let node = node.parse()?;
+                self.record_order(by, format!("node approve {node}")).await?;
+                operator.check_waits()?;
+                self.holder.approve(&node);
+            }
 
-            Call::Token(role) => return Ok(Reply::Text(self.authority()?.token(role)?)),
+            Call::Token(role) => {
+                let token = self.authority()?.token(role)?;
+                self.record_order(by, format!("swarm join-token {}", role.name())).await?;
+                return Ok(Reply::Text(token));
+            }
             Call::Authority { rotate } => {
                 if rotate {
+                    current().await?;
                     self.add_authority(by).await?;
                     self.await_authority().await?;
                 }
@@ -42,44 +59,47 @@ impl Running {
             Call::Autolock { unlock_key } => {
                 let key = unlock_key.map(UnlockKey::from_text).transpose()?;
                 let intent = key.as_ref().map_or_else(KeyIntent::remove_lock, KeyIntent::lock);
+                current().await?;
                 self.change_keys(by, &intent).await?;
             }
             Call::NewUnlockKey { unlock_key, leaked } => {
                 let intent = if leaked { KeyIntent::leak } else { KeyIntent::replace_pending };
+                current().await?;
                 self.change_keys(by, &intent(&UnlockKey::from_text(unlock_key)?)).await?;
             }
             Call::ConfirmUnlockKey { unlock_key } => {
                 let typed = UnlockKey::from_text(unlock_key)?;
+                current().await?;
                 self.change_keys(by, &KeyIntent::confirm(&typed)).await?;
             }
             Call::Duties => return self.duties().await,
             Call::NewPayloadKey => {
-                self.propose(by, self.current().await?.new_payload_key(false)?).await?;
+                self.propose(by, current().await?.new_payload_key(false)?).await?;
                 // The routine maintenance would begin to re-seal up to a second later. It also reports any failure.
                 let manager = self.manager.clone();
                 tokio::spawn(async move { manager.maintain().await });
             }
 
-            Call::Secrets => return Ok(secrets(&self.current().await?)),
+            Call::Secrets => return Ok(secrets(&current().await?)),
             Call::CreateSecret { name, payload } => {
-                let key = self.current().await?.payload_key().ok_or("no payload key yet")?;
+                let key = current().await?.payload_key().ok_or("no payload key yet")?;
                 let secret = NewSecret::new(SecretId::random()?, name);
                 self.propose(by, key.create_secret(secret, payload)?).await?;
             }
             Call::RotateSecret { name, payload } => {
-                let view = self.current().await?;
+                let view = current().await?;
                 let secret = secret(&view, name)?;
                 let key = view.payload_key().ok_or("no payload key yet")?;
                 self.propose(by, key.add_version(&secret.id, secret.next, payload, true)?).await?;
             }
             Call::RemoveSecret { name } => {
-                let secret = secret(&self.current().await?, name)?;
+                let secret = secret(&current().await?, name)?;
                 self.propose(by, Request::remove_secret(secret.id)).await?;
             }
 
-            Call::Services => return Ok(services(&self.current().await?)),
+            Call::Services => return Ok(services(&current().await?)),
             Call::CreateService { name, secrets, replicas, command } => {
-                let view = self.current().await?;
+                let view = current().await?;
                 let uses = secrets.into_iter().map(|name| reference(&view, name));
                 let command = command.into_iter().map(str::to_owned).collect();
                 let (id, labels) = (ServiceId::random()?, Spec { command, replicas }.labels());
@@ -87,7 +107,7 @@ impl Running {
                 self.propose(by, Request::create_service(id, name, labels, uses)).await?;
             }
             Call::UpdateService { name, add, remove, replicas } => {
-                let view = self.current().await?;
+                let view = current().await?;
                 let service = service(&view, name)?;
                 let removed: Vec<_> =
                     remove.iter().map(|name| Ok(secret(&view, name)?.id)).collect::<Result<_>>()?;
@@ -99,7 +119,7 @@ impl Running {
                 self.update(by, &service, replicas, uses).await?;
             }
             Call::RemoveService { name } => {
-                let service = service(&self.current().await?, name)?;
+                let service = service(&current().await?, name)?;
                 // With no replicas, the leader starts no new tasks.
                 self.update(by, &service, Some(0), service.references.clone()).await?;
                 for task in self.manager.view().tasks_of(&service.id) {
@@ -111,11 +131,13 @@ impl Running {
                 }
                 self.propose(by, Request::remove_service(service.id)).await?;
             }
-            Call::Tasks => return Ok(tasks(&self.current().await?)),
+            Call::Tasks => return Ok(tasks(&current().await?)),
 
-            Call::Nodes => return Ok(self.nodes(&self.current().await?)),
+            Call::Nodes => return Ok(self.nodes(&current().await?)),
             Call::Keys => return Ok(Reply::Table(self.all_keys().await?)),
-            Call::RemoveNode { node, unlock_key } => self.remove_node(by, node, unlock_key).await?,
+            Call::RemoveNode { node, unlock_key } => {
+                self.remove_node(operator, node, unlock_key).await?
+            }
 
             Call::NewDek => {
                 // The log follows, in its own time, and then starts a request that was queued.
@@ -127,25 +149,36 @@ impl Running {
                 let state = hex(&Sha256::digest(view.encode().expose()));
                 return Ok(Reply::Text(format!("{} {state}", view.applied())));
             }
-            Call::Backup { to } => return self.backup(to.to_owned()).await,
+            Call::Backup { to } => return self.backup(operator, to.to_owned()).await,
             Call::Metrics => return Ok(Reply::Text(self.metrics().await?)),
         }
         Ok(Reply::Done)
     }
 
     /// Replies with the backup's index, and a line for each warning.
-    async fn backup(&self, to: String) -> Result<Reply> {
+    async fn backup(&self, operator: &Operator<'_>, to: String) -> Result<Reply> {
         // A cluster that has lost its majority needs a backup most.
         let is_current = self.current().await.is_ok();
+        operator.check_waits()?;
+        let recorded = self.record_order(&operator.name, format!("backup {to}")).await;
         let info = self.manager.run(move |replica| replica.backup(to)).await??;
         let mut text = info.index.to_string();
         if !is_current {
             text += "\nno leader answered, so the backup may lack the latest changes";
         }
+        if let Err(error) = recorded {
+            text += &format!("\nthe audit file has not recorded this backup: {error}");
+        }
         if info.exposed {
             text += "\nan exposed key opens the backup: replace that key, then back up again";
         }
         Ok(Reply::Text(text))
+    }
+
+    /// Names the operator in this manager's audit file, before a call hands out secrets or access.
+    async fn record_order(&self, by: &str, order: String) -> Result<()> {
+        let by = by.to_owned();
+        Ok(self.manager.run(move |replica| replica.record_order(&by, &order)).await??)
     }
 
     async fn update(

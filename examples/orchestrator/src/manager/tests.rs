@@ -15,6 +15,11 @@ async fn until(holds: impl AsyncFn() -> bool) {
     timeout(12 * PATIENCE, wait).await.unwrap();
 }
 
+async fn answers(daemon: &Daemon, call: Call<'_>) -> bool {
+    let (stream, _waiting) = UnixStream::pair().unwrap();
+    daemon.answer(&Operator { name: "alice".to_owned(), stream: &stream }, call).await.is_ok()
+}
+
 fn settings(dir: PathBuf, listen: String) -> Settings {
     Settings { dir, listen, metrics: None, operator_only: true, require_lock: false }
 }
@@ -34,7 +39,7 @@ async fn three_voters(base: &Path) -> Vec<Arc<Running>> {
                 Call::Init { cluster: "prod", node: &node, unlock_key: None, lifetime: LIFETIME }
             }
         };
-        assert!(daemon.answer("alice", call).await.is_ok());
+        assert!(answers(&daemon, call).await);
         all.push(Arc::clone(daemon.running.get().unwrap()));
         until(async || {
             all.iter()
@@ -98,7 +103,7 @@ async fn a_directory_from_openraft_0_9_opens() {
         Call::Unlock { unlock_key: unlock_key.trim() },
         Call::CreateSecret { name: "new", payload: b"3" },
     ] {
-        assert!(daemon.answer("alice", call).await.is_ok());
+        assert!(answers(&daemon, call).await);
     }
     let running = daemon.running.get().unwrap();
     until(async || running.authority().is_ok()).await;

@@ -148,7 +148,7 @@ impl Shown<'_> {
             ("exposed", &self.exposed),
             ("due", &self.due),
         ] {
-            let line = |what| format!("{name:<12} {}\n", crate::shown::Shown(what));
+            let line = |what| format!("{name:<12} {}\n", nodeseal::console::Shown(what));
             text.extend(lines.iter().map(String::as_str).map(line));
         }
         text

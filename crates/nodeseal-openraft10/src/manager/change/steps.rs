@@ -79,8 +79,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
             |it: Member<C>| moved.clone().filter(|moved| moved.0 == it.0).unwrap_or(it);
         let candidates = || self.others().into_iter().map(at_its_address).collect();
         let request = PeerRequest::Change { edit, seen: run.seen };
-        let (index, is_checked) = match self.on_leader(&request, candidates, &run.has_begun).await?
-        {
+        let (index, is_checked) = match self.on_leader(&request, candidates, run.has_begun).await? {
             Answer::Index(index) => (index, false),
             Answer::Moved { index, is_checked } => (index, is_checked),
             Answer::Changed(latest) => {
@@ -102,7 +101,7 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     async fn delegate(&self, to: String, run: &mut Run<'_, C>) -> Result<bool, MemberError> {
         let Some(to) = self.members_among(&[to]).pop() else { return Ok(false) };
         let request = PeerRequest::Remove { by: run.by.to_owned(), id: run.id.clone() };
-        let answer = match self.ask_once(to.clone(), &request, &run.has_begun).await {
+        let answer = match self.ask_once(to.clone(), &request, run.has_begun).await {
             // A former member gets no ticket, but may finish its own removal.
             Err(PeerError::Removed) => self.ask(to, &request).await,
             answer => answer,

@@ -3,11 +3,14 @@
 mod bare;
 mod elections;
 mod identity;
+mod leaving;
 mod members;
 mod messages;
 mod orders;
 mod released;
 mod restarts;
+#[cfg(all(feature = "clap", unix))]
+mod subcommands;
 mod verdicts;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,7 +61,7 @@ impl<C: RaftTypeConfig<NodeId = u64>> Transport<C> for Plug {
 
     /// Each node has its own line, unless its address names another.
     async fn connect(&self, id: &u64, node: &C::Node) -> io::Result<u64> {
-        let named = |line: &&u64| format!("{node:?}").contains(&format!("line {line}"));
+        let named = |line: &&u64| format!("{node:?}").contains(&format!("line-{line}"));
         Ok(*self.0.keys().find(named).unwrap_or(id))
     }
 

@@ -86,7 +86,7 @@ async fn a_node_that_has_missed_a_join_moves_that_member() {
     let (behind, mend) =
         (cluster.manager(3), async { cluster.lines[&3].is_cut.store(false, SeqCst) });
     // The call begins first.
-    tokio::join!(behind.move_to(4, BasicNode::new("line 4")), mend).0.unwrap();
+    tokio::join!(behind.move_to(4, BasicNode::new("line-4")), mend).0.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -106,7 +106,7 @@ async fn a_member_is_not_moved_to_a_node_of_another_name() {
     stranger.raft().initialize(BTreeMap::from([(3, BasicNode::default())])).await.unwrap();
     stranger.barrier().await.unwrap();
     *cluster.lines[&4].manager.lock().unwrap() = Some(stranger);
-    let moved = cluster.manager(1).move_to(3, BasicNode::new("line 4")).await;
+    let moved = cluster.manager(1).move_to(3, BasicNode::new("line-4")).await;
     assert!(matches!(refusal(moved), MemberRefusal::Unreachable(why) if why.contains("m4")));
 }
 
@@ -205,12 +205,32 @@ async fn a_follower_submits_the_largest_command_and_gets_its_reply_but_refuses_w
     assert!(follower.write(add("row")).await.unwrap().is_err(), "`write` does not forward");
 }
 
+/// Returns the saved invitation with the raft id 3 in place of 2.
+fn other_invitation() -> String {
+    assert!(SAVED.contains(":ATI"));
+    SAVED.trim_end().replace(":ATI", ":ATM")
+}
+
 #[test]
 fn an_invitation_is_read_as_people_save_it() {
     let utf16 =
         Vec::from_iter(format!("\u{feff}{SAVED}").encode_utf16().flat_map(u16::to_le_bytes));
     let wrapped = format!("  {}\r\n{}\r\n", &SAVED[..60], &SAVED[60..]);
-    for saved in [SAVED.trim_end().as_bytes(), wrapped.as_bytes(), &utf16] {
+    let line = SAVED.trim_end();
+    let narrow = String::from_iter(
+        line.as_bytes().chunks(10).map(|it| format!("> {}\n", it.escape_ascii())),
+    );
+    let texts = [
+        format!("'{line}'"),
+        format!("export INVITATION=\"{line}\""),
+        serde_json::json!({ "stdout": wrapped, "rc": 0 }).to_string(),
+        format!("Welcome to m1\r\n{line}\r\nConnection to m1 closed.\r\n"),
+        format!("# {}\n{line}\u{a0}", other_invitation()),
+        format!("{narrow}Regards"),
+        SAVED.repeat(2),
+    ];
+    let forms = [line.as_bytes(), wrapped.as_bytes(), &utf16, &utf16[2..]];
+    for saved in forms.into_iter().chain(texts.iter().map(String::as_bytes)) {
         let invitation = Invitation::read(saved).unwrap();
         assert_eq!(
             (invitation.id(), invitation.encode().unwrap().expose()),
@@ -223,8 +243,20 @@ fn an_invitation_is_read_as_people_save_it() {
 fn a_bad_invitation_is_refused_and_not_quoted() {
     let (secret, long) = (&SAVED[200..220], format!("{SAVED}{}", " ".repeat(64 << 10)));
     let changed = SAVED.replace(secret, &secret.to_lowercase());
-    for saved in ["", &SAVED[..SAVED.len() - 9], &SAVED[1..], &SAVED.repeat(2), &changed, &long] {
+    let cut = &SAVED[..SAVED.len() - 11];
+    for (saved, cause) in [
+        ("", "empty"),
+        (cut, "cut short"),
+        (&format!("{cut}\nConnection to m1 closed."), "cut short"),
+        (&changed, "damaged"),
+        (&SAVED[1..], "no invitation"),
+        (&SAVED.replace("-1:", "-2:"), "later version"),
+        (&format!("# {SAVED}"), "comment"),
+        (&format!("{SAVED}{}", other_invitation()), "several"),
+        (&long, "64 KiB"),
+    ] {
         let error = Invitation::read(saved.as_bytes()).unwrap_err();
+        assert!(error.to_string().contains(cause), "{error}");
         assert!(
             error.kind() == io::ErrorKind::InvalidData && !format!("{error:?}").contains(secret)
         );

@@ -106,7 +106,7 @@ impl Cluster {
     }
 
     /// Returns the lines of a node's audit file that have this action, and name the operator.
-    fn audited(&self, id: u64, action: &str) -> usize {
+    pub(super) fn audited(&self, id: u64, action: &str) -> usize {
         let file = self.nodes[&id].disk.0.files.read_file("/audit.log".as_ref()).unwrap();
         let text = String::from_utf8(file).unwrap();
         text.lines().filter(|line| line.contains(action) && line.contains("alice")).count()
@@ -387,7 +387,9 @@ async fn an_address_forges_no_line_of_a_report() {
     cluster.settle().await;
     let lines = cluster.done(1, Order::Status).await.to_string().lines().count();
     let address = "m1\nnode 2 \u{1b}[2J".to_owned();
-    cluster.done(1, Order::Move { id: "1".to_owned(), address: address.clone() }).await;
+    let order = Order::Move { id: "1".to_owned(), address: address.clone() };
+    assert!(matches!(cluster.give(1, order).await.outcome, Err(Failure::Invalid(_))));
+    cluster.manager(1).move_to(1, BasicNode::new(&address)).await.unwrap();
     cluster.settle().await;
     let report = cluster.done(1, Order::Status).await;
     let text = report.to_string();

@@ -61,7 +61,7 @@ fn add_node(id: u64) -> Order {
 }
 
 fn move_to_line(id: u64, line: u64) -> Order {
-    Order::Move { id: id.to_string(), address: format!("line {line}") }
+    Order::Move { id: id.to_string(), address: format!("line-{line}") }
 }
 
 fn has_problem(report: &Report, id: usize, kind: &str) -> bool {
@@ -291,7 +291,7 @@ async fn a_member_that_was_founded_again_is_not_ready_while_its_cluster_calls_it
 async fn a_handler_awaits_several_changes_through_its_helpers() {
     async fn replace(manager: &Manager, key: &UnlockKey) -> Result<(), MemberError> {
         manager.remove("alice", 2, Removal::evict(key)).await?;
-        manager.move_to(1, BasicNode::new("line 1")).await?;
+        manager.move_to(1, BasicNode::new("line-1")).await?;
         manager.invite(3).await?;
         manager.add("alice", 2, BasicNode::new("m2")).await
     }

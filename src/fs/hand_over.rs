@@ -1,4 +1,4 @@
-//! Hands a store that root has made to the owner of its directory.
+//! Hands what root has made to the owner of its directory. It is public for the CLI and the adapters.
 
 use std::fs::File;
 use std::io;
@@ -9,15 +9,37 @@ use rustix::fs::{Dir, Mode, OFlags};
 
 /// Gives the entries of `dir` that `is_made` selects to its owner, durably. Returns that user, or `None` unless root
 /// runs the command in another user's directory.
-pub(crate) fn hand_over(dir: &Path, is_made: fn(&str) -> bool) -> io::Result<Option<u32>> {
+///
+/// # Errors
+///
+/// Fails for an entry that is a link or a third user's, or with the error of a system call.
+pub fn hand_over(dir: &Path, is_made: &dyn Fn(&str) -> bool) -> io::Result<Option<u32>> {
     let dir = File::open(dir)?;
     let Some(owner) = other_user(&dir)? else { return Ok(None) };
     give_entries(&dir, is_made, owner)?;
     Ok(Some(owner.0))
 }
 
+/// Like [`hand_over`], but a root that lacks the privilege keeps its files, as in a container without capabilities.
+///
+/// # Errors
+///
+/// Fails like that call.
+pub fn hand_over_if_allowed(dir: &Path, is_made: &dyn Fn(&str) -> bool) -> io::Result<()> {
+    if rustix::process::geteuid().is_root() {
+        let dir = File::open(dir)?;
+        let owner = other_user(&dir)?.filter(|owner| super::owner::may_chown(0, *owner));
+        owner.map_or(Ok(()), |owner| give_entries(&dir, is_made, owner))?;
+    }
+    Ok(())
+}
+
 /// Returns the user and the group of `dir`, if root runs the command in another user's directory.
-pub(super) fn other_user(dir: &File) -> io::Result<Option<(u32, u32)>> {
+///
+/// # Errors
+///
+/// Fails if the directory's owner cannot be read.
+pub fn other_user(dir: &File) -> io::Result<Option<(u32, u32)>> {
     let found = dir.metadata()?;
     let is_other =
         found.uid() != 0 && rustix::process::geteuid().is_root() && !is_unmapped(dir, found.uid());
@@ -40,7 +62,7 @@ const fn is_unmapped(_: &File, _: u32) -> bool {
     false
 }
 
-fn give_entries(dir: &File, is_made: fn(&str) -> bool, owner: (u32, u32)) -> io::Result<()> {
+fn give_entries(dir: &File, is_made: &dyn Fn(&str) -> bool, owner: (u32, u32)) -> io::Result<()> {
     for entry in Dir::read_from(dir)? {
         if let Ok(name) = entry?.file_name().to_str()
             && is_made(name)
@@ -64,7 +86,7 @@ fn give(dir: &File, name: &str, (user, group): (u32, u32)) -> io::Result<()> {
     }
     if found.is_dir() {
         // First, while the directory is still closed to that user.
-        give_entries(&entry, |name| name != "." && name != "..", (user, group))?;
+        give_entries(&entry, &|name| name != "." && name != "..", (user, group))?;
     }
     match fchown(&entry, Some(user), Some(group)) {
         // The group does not exist in this user namespace.

@@ -1,6 +1,10 @@
 //! Real processes on loopback, operated with nothing but their subcommands.
 #![cfg(test)]
 
+mod scripts;
+#[cfg(target_os = "linux")]
+mod socket;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -71,7 +75,7 @@ impl Machine {
         let mut command = self.command(&format!("--dir n{id} run {id} {}", self.address(id)));
         let mut child =
             command.stdin(File::open(self.dir.path().join(key)).unwrap()).spawn().unwrap();
-        let socket = self.dir.path().join(format!("n{id}/operator/socket"));
+        let socket = self.dir.path().join(format!("n{id}/operator.sock"));
         until(|| child.try_wait().unwrap().is_some() || UnixStream::connect(&socket).is_ok());
         let runs = child.try_wait().unwrap().is_none();
         self.running.insert(id, child);
@@ -277,7 +281,7 @@ fn operated_slips_change_no_key_and_show_none() {
     assert_eq!(machine.read("first").trim(), key);
     assert!(["recovery", "n8", "n1/raft/key", "n9/keys"].iter().all(|it| !root.join(it).exists()));
     let mode = |path| fs::metadata(root.join(path)).unwrap().permissions().mode() & 0o777;
-    assert_eq!([mode("first"), mode("n1/operator")], [0o600, 0o700]);
+    assert_eq!(mode("first"), 0o600);
 
     let terminal = File::options().read(true).write(true).open("/dev/ptmx").unwrap();
     assert!(!machine.command("--dir n1 invite 2").stdout(terminal).status().unwrap().success());

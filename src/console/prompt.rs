@@ -1,26 +1,31 @@
-//! Reading from a terminal without echo.
+//! Reading from a terminal without echo. It is public for the CLI.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 
-use nodeseal::secret::SecretBytes;
 use rustix::termios::{
     LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr,
 };
 
+use crate::secret::SecretBytes;
+
 /// The longest line that a terminal passes on, in bytes. It drops the rest.
 const MAX_LINE: usize = 4095;
 
-/// Prompts for `what`. Reads lines until the input `is_whole` or ends, and then the rest of a paste. Keeps at most
-/// `limit + 1` bytes.
-pub(crate) fn hidden(
+/// Turns the echo off, and lets `ask` prompt. Reads lines until the input `is_whole` or ends, and then the rest of a paste. Keeps
+/// at most `limit + 1` bytes.
+///
+/// # Errors
+///
+/// Fails with `Interrupted` after Ctrl-C, for a line that the terminal may have cut, or with the terminal's error.
+pub fn hidden(
     mut terminal: File,
-    what: &str,
+    ask: impl FnOnce(),
     limit: usize,
     is_whole: &dyn Fn(&[u8]) -> bool,
 ) -> io::Result<SecretBytes> {
     let quiet = Quiet::new(terminal.try_clone()?)?;
-    tell!("enter the {what}; input is not shown:");
+    ask();
     let (mut typed, mut buffer) = (SecretBytes::new(), SecretBytes::new());
     buffer.resize(MAX_LINE + 1);
     while typed.len() <= limit {
