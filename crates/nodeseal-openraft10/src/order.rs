@@ -338,8 +338,8 @@ fn from_json<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> io::Result<T> {
 }
 
 impl Report {
-    /// Returns the report as one line of JSON, with [`Report::is_settled`] as a further field. After `invite`, that line holds
-    /// secrets. [`Report`] has an example.
+    /// Returns the report as one line of JSON, with two further fields: [`Report::is_settled`], and a failure's text as `error`.
+    /// After `invite`, that line holds secrets. [`Report`] has an example.
     ///
     /// # Errors
     ///
@@ -350,8 +350,10 @@ impl Report {
             #[serde(flatten)]
             report: &'a Report,
             is_settled: bool,
+            error: Option<String>,
         }
-        to_json(&WithVerdict { report: self, is_settled: self.is_settled() })
+        let error = self.outcome.as_ref().err().map(Failure::to_string);
+        to_json(&WithVerdict { report: self, is_settled: self.is_settled(), error })
     }
 
     /// Reads that line. [`Report`] has an example.

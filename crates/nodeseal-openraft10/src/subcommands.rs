@@ -236,10 +236,12 @@ async fn give<C: Types>(
         }
         _ => send(json.expose()).await,
     };
+    let failure =
+        if matches!(order, Order::Status) { Failure::Refused } else { Failure::Unfinished };
     sent.and_then(|it| Report::from_json(it.expose())).map_err(|error| {
-        error.downcast().unwrap_or_else(|error| {
-            Failure::Unfinished(format!("the node has sent no report: {error}"))
-        })
+        error
+            .downcast()
+            .unwrap_or_else(|error| failure(format!("the node has sent no report: {error}")))
     })
 }
 

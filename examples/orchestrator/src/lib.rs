@@ -69,6 +69,15 @@ fn say(text: &str) {
 ///
 /// Returns the first error, with a message for the user.
 pub fn main() -> Result<()> {
+    // A usage error would repeat it.
+    let has_token = |role| {
+        std::env::args_os().any(|it| authority::find_token(role, it.as_encoded_bytes()).is_ok())
+    };
+    if has_token(Role::Manager) || has_token(Role::Worker) {
+        return Err("a join token was passed as an argument, where other users can see it: pass it on standard input, \
+            and replace it with `swarm ca --rotate`"
+            .into());
+    }
     let Command { what } = nodeseal_openraft10::parse_arguments();
     // A core dump would contain secrets.
     nix::sys::prctl::set_dumpable(false)?;

@@ -99,6 +99,7 @@ fn keys_and_payloads_come_only_from_standard_input() {
         "secret create name hunter2",
         "secret rotate name hunter2",
         "swarm unlock SWMKEY-1-hunter2",
+        &format!("swarm join --node m2 m1:7001 manager-{}-hunter2", "0".repeat(64)),
     ] {
         let (_, said) = ctl(dir.path(), words);
         assert!(said.contains("standard input") && !said.contains("hunter2"), "{said}");

@@ -1,7 +1,7 @@
 //! Parsing the command line, so that no error repeats a key, and `-` names no file.
 
 use std::any::TypeId;
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ const DASH: &str =
     "`-` names no file here: pass a path, which may be /dev/stdin for a file that is read";
 
 /// Parses your program's arguments like clap's `Parser::parse`, and exits with the code 2 if they are wrong. Unlike that call, it
-/// repeats no key in an error, and refuses an argument that holds one.
+/// repeats no key in an error, and refuses an argument that holds a key or an invitation.
 ///
 /// It also refuses `-` for each `PathBuf`, unless the name of that value ends in `|-`, as in `FILE|-`. Pass your own errors
 /// through [`hide_keys`].
@@ -43,9 +43,10 @@ const DASH: &str =
 #[must_use]
 pub fn parse_arguments<P: clap::Parser>() -> P {
     let mut command = P::command();
-    let parsed = if is_key_in_arguments() {
-        let why = "an argument holds a key, where other users can see it: pass the key in a file or on standard \
-                   input, and replace it";
+    let is_invitation = |it: OsString| it.to_string_lossy().contains("-invitation-1:");
+    let parsed = if is_key_in_arguments() || std::env::args_os().any(is_invitation) {
+        let why = "an argument holds a key or an invitation, where other users can see it: pass it in a file or on \
+                   standard input; if they may have seen it, treat it as leaked";
         Err(clap::Error::raw(ErrorKind::InvalidValue, why))
     } else {
         let matches = command.try_get_matches_from_mut(std::env::args_os());

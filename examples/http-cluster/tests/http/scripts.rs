@@ -42,6 +42,7 @@ fn operated_by_a_script_each_outcome_has_its_exit_code_and_its_json() {
         let report: Value = serde_json::from_slice(&output.stdout).expect(line);
         let failure = &report["outcome"]["Err"];
         assert!(failure["invalid"].is_string() || failure["refused"].is_string(), "{report}");
+        assert!(report["error"].is_string(), "{report}");
         assert!(output.status.code() == Some(1) && report["is_settled"] == false, "{line}");
     }
     let name = "cle\u{301}-बैकअप";
@@ -67,8 +68,9 @@ fn operated_with_a_dash_or_a_key_for_a_path_nothing_is_written_or_repeated() {
         assert!(!machine.run(&line.replace('X', "-")).status.success(), "{line}");
         assert!(!machine.dir.path().join("-").exists(), "{line}");
     }
+    let invitation = machine.done("--dir n1 invite 2");
     let lower = key.replace("SWMKEY", "swmkey");
-    for secret in [key.trim(), &key.trim()[9..], lower.trim(), recovery.trim()] {
+    for secret in [key.trim(), &key.trim()[9..], lower.trim(), recovery.trim(), invitation.trim()] {
         for line in [
             "X",
             "run X",
@@ -79,7 +81,7 @@ fn operated_with_a_dash_or_a_key_for_a_path_nothing_is_written_or_repeated() {
         ] {
             let output = machine.run(&line.replace('X', secret));
             let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-            assert!(!output.status.success() && !said.contains(&secret[14..40]), "{said}");
+            assert!(!output.status.success() && !said.contains(&secret[22..42]), "{said}");
         }
     }
     let file = machine.dir.path().join("invitation");
