@@ -257,12 +257,12 @@ async fn a_script_passes_keys_and_tokens_as_it_has_them_and_the_audit_file_names
 #[tokio::test]
 async fn a_call_that_was_canceled_on_a_frozen_manager_does_not_run_when_it_continues() {
     let (base, address) = (tempfile::tempdir().unwrap(), free_address().unwrap());
-    let program = ["sh", "-c", "echo $$ >\"$3.pid\"; exec \"$0\" \"$@\"", PROGRAM];
+    let program = ["sh", "-c", "echo $$ >\"$5.pid\"; exec \"$0\" \"$@\"", PROGRAM];
     let mut manager = Daemon::manager(&program, base.path(), "m1", &address);
     manager.start().await.unwrap();
     assert_eq!(ctl(&manager.dir, "swarm init --cluster prod --node m1"), Default::default());
     manager.ask(Call::CreateSecret { name: "kept", payload: b"hunter2" }).await.unwrap();
-    let script = "kill -STOP $(cat m1.pid); timeout 1 \"$0\" ctl --dir m1 secret rm kept; kill -CONT $(cat m1.pid); sleep 1";
+    let script = "set -e; kill -STOP $(cat m1.pid); ! timeout 1 \"$0\" ctl --dir m1 secret rm kept; kill -CONT $(cat m1.pid); sleep 1";
     assert!(
         Command::new("sh")
             .args(["-c", script, PROGRAM])

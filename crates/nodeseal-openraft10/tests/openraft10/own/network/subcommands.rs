@@ -59,6 +59,10 @@ fn describe(path: &Path, id: u64) -> NodeDir {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(
+    not(any(target_os = "linux", target_vendor = "apple")),
+    ignore = "needs Linux, for the user of a socket's client"
+)]
 async fn each_new_node_gets_the_declared_attachments_and_an_order_replaces_one_after_a_leak() {
     if let Some(Arguments { dir, subcommand }) = as_program() {
         let described = |id: &str| Ok(describe(dir.as_ref(), id.parse().unwrap()));
