@@ -134,13 +134,6 @@ pub enum Order {
     },
     /// Tests the providers of each node, and renews the slots that pass.
     Check,
-    /// Replaces a secret that the program keeps in the key file, such as a TLS key, on the node that takes the order.
-    Attach {
-        /// The attachment's name, which the program has declared.
-        name: String,
-        /// The file of the new secret.
-        file: Secret,
-    },
     /// Writes a backup on the machine of the node that takes the order.
     Backup {
         /// The backup's file. Only an older backup is replaced.
@@ -154,6 +147,13 @@ pub enum Order {
     /// Lets workers accept a cluster that has lost entries, when a pending action asks for it. First repeat the
     /// revocations among those entries.
     NextIncarnation,
+    /// Replaces a secret that the program keeps in the key file, such as a TLS key, on the node that takes the order.
+    Attach {
+        /// The attachment's name, which the program has declared.
+        name: String,
+        /// The file of the new secret.
+        file: Secret,
+    },
 }
 
 impl Order {

@@ -1,6 +1,7 @@
 //! A program's own text for its nodes, which the subcommands translate to and from the form in orders and reports.
 
 use core::fmt;
+use core::panic::RefUnwindSafe;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -8,7 +9,7 @@ use serde::de::DeserializeOwned;
 use crate::order::{Failure, Report, address_text, check_address, check_text, parse_node};
 
 /// The two functions of [`Subcommands::addresses`](super::Subcommands::addresses), without the node's type.
-pub(super) trait Addresses: fmt::Debug + Send + Sync {
+pub(super) trait Addresses: fmt::Debug + Send + Sync + RefUnwindSafe {
     /// Replaces an address that the operator has typed.
     fn read(&self, address: &mut String) -> Result<(), Failure>;
 
